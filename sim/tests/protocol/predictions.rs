@@ -223,6 +223,7 @@ fn diagnose(world: &World) -> Report {
         is_voter: true,
         is_up: Some(survey.running.contains(id)),
         behind: None,
+        snapshot_percent: None,
         own: views.iter().find(|view| view.node == *id).map(report),
     };
     let short = |zone: &str| zone.trim_start_matches("zone-").to_owned();

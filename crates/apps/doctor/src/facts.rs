@@ -96,6 +96,8 @@ pub struct Node {
     pub is_up: Option<bool>,
     /// Committed entries that it lacks, if that is known.
     pub behind: Option<u64>,
+    /// The progress of the snapshot that the leader is sending it.
+    pub snapshot_percent: Option<u32>,
     /// The node's own report; `None` for a witness and for an unreachable node.
     pub own: Option<NodeReport>,
 }
@@ -143,6 +145,8 @@ pub struct NodeReport {
     pub rotation_problems: Vec<twinkeep_client::v1::RotationProblem>,
     /// Its background jobs that have panicked or are stalled.
     pub job_problems: Vec<twinkeep_client::v1::JobProblem>,
+    /// The node whose catch-up delays an erasure here.
+    pub erasure_waits_for: Option<u64>,
     /// The number of audit segments that were deleted or truncated.
     pub audit_segments_lost: u64,
     /// The state of audit delivery to each bucket.

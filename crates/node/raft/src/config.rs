@@ -36,6 +36,9 @@ pub struct Config {
     /// Entries that stay in the log although a snapshot covers them, so that a node that was down
     /// briefly catches up without a snapshot. Default 10 000.
     pub log_kept: u64,
+    /// The size beyond which the log is purged even if a node needs it to catch up. A snapshot is
+    /// due after a quarter of that, and `log_kept` covers at most an eighth. Default 512 MiB.
+    pub log_bytes_max: u64,
     /// Time within which deleted key material leaves a node's files. It also sets the pace of
     /// erasures. Default 5 minutes, which the manual promises.
     pub erasure_deadline: Duration,
@@ -56,6 +59,7 @@ impl Default for Config {
             stall_timeout: SYNC_LEASE,
             snapshot_every: 20_000,
             log_kept: 10_000,
+            log_bytes_max: 512 << 20,
             erasure_deadline: Duration::from_secs(300),
             keeps_snapshots: true,
             backlog: None,
@@ -88,7 +92,8 @@ impl Config {
             replication_lag_threshold: self.log_kept.max(self.snapshot_every) + self.snapshot_every,
             // `snapshot_keeper` builds or fetches snapshots and then notifies openraft.
             snapshot_policy: SnapshotPolicy::Never,
-            max_in_snapshot_log_to_keep: self.log_kept,
+            // `purge` decides, because openraft counts no bytes and ignores running transfers.
+            max_in_snapshot_log_to_keep: u64::MAX,
             // A candidate that cannot win must not raise the term: a zone that comes back would
             // otherwise depose the leader each time.
             enable_pre_vote: Some(true),

@@ -23,9 +23,9 @@ use twinkeep_core::state::Fault;
 
 use self::schedule::Schedule;
 use crate::blocking::blocking;
-use crate::metrics;
 use crate::node::Shared;
 use crate::snapshot_keeper::{Source, renew};
+use crate::{metrics, purge};
 
 /// Wait between attempts to get a snapshot.
 const RETRY: Duration = Duration::from_secs(2);
@@ -112,15 +112,21 @@ impl Eraser {
 
     async fn purge_log(&mut self, shared: &Shared, scrubbed: u64) -> Result<(), Failure> {
         if self.purging.is_none() {
-            let everywhere = applied_everywhere(shared);
-            self.purging = self.schedule.purge_target(scrubbed, everywhere, Instant::now());
+            let now = Instant::now();
+            let target = self.schedule.purge_target(scrubbed, applied_everywhere(shared), now);
+            let awaited = target.and_then(|index| blocking(|| awaited_node(shared, index)));
+            let waits = awaited.is_some() && self.schedule.may_hold(now);
+            *shared.erasure_waits_for.lock() = awaited.filter(|_| waits);
+            if awaited.is_some() && !waits {
+                shared.links.cancel_transfers();
+            }
+            self.purging = target.filter(|_| !waits);
         }
         let Some(index) = self.purging else { return Ok(()) };
         if shared.disk.purged().is_none_or(|(purged, _)| purged < index) {
-            // openraft purges only entries that a snapshot known to it covers, and only while no
-            // follower is being sent those entries.
+            // openraft purges only entries that a snapshot known to it covers.
             shared.raft.trigger().snapshot().await?;
-            shared.raft.trigger().purge_log(index).await?;
+            purge::force(shared, index).await;
             return Ok(());
         }
         let log = Arc::clone(&shared.disk);
@@ -131,6 +137,17 @@ impl Eraser {
         tracing::info!(index, "deleted key material was removed from this node's files");
         Ok(())
     }
+}
+
+/// Returns a node whose catch-up needs files with the deletions up to an index.
+fn awaited_node(shared: &Shared, index: u64) -> Option<u64> {
+    let needs_log = purge::holds(shared).into_iter().find(|hold| hold.index < index);
+    needs_log.map(|hold| hold.node).or_else(|| {
+        shared.links.transfers().into_iter().find_map(|(node, transfer)| {
+            let scrubbed = shared.state.scrubbed_in(&transfer.running?.snapshot).unwrap_or(0);
+            (scrubbed < index).then_some(node)
+        })
+    })
 }
 
 /// Returns the last erasure and the replicated clock, from one point in time.

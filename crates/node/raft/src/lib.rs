@@ -29,6 +29,7 @@ pub mod metrics;
 mod node;
 mod observe;
 mod proposal_queue;
+mod purge;
 pub mod recovery;
 mod replay;
 mod replication;

@@ -5,13 +5,15 @@
 //! change one. A received snapshot that is ahead of the state is ignored until it is installed or
 //! the state catches up.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
+use tokio::sync::OwnedMutexGuard;
 use twinkeep_core::record::{ClusterRecord, Record};
 use twinkeep_core::signing::SignatureVerifier;
 use twinkeep_core::state::Fault;
-use twinkeep_storage::snapshot::{Manifest, Receiver, Snapshot as Stored, SnapshotError};
+use twinkeep_storage::snapshot::{Inbox, Manifest, Snapshot as Stored, SnapshotError};
 use twinkeep_storage::state::InstallError;
 use twinkeep_storage::{Identity, SnapshotStore, StateDb};
 
@@ -82,6 +84,8 @@ pub(crate) struct Snapshots {
     verifier: Arc<dyn SignatureVerifier>,
     /// Held during a build: a concurrent build would only add disk load.
     building: Mutex<()>,
+    /// Locked while a peer's snapshot arrives. Tells whether one did since the last clean-up.
+    inboxes: Mutex<BTreeMap<u64, Arc<tokio::sync::Mutex<bool>>>>,
 }
 
 impl Snapshots {
@@ -101,7 +105,8 @@ impl Snapshots {
         signer: Arc<dyn CommandSigner>,
         verifier: Arc<dyn SignatureVerifier>,
     ) -> Self {
-        Self { store, state, me, genesis_key, signer, verifier, building: Mutex::default() }
+        let (building, inboxes) = Default::default();
+        Self { store, state, me, genesis_key, signer, verifier, building, inboxes }
     }
 
     /// Returns the newest snapshot that is not beyond the state.
@@ -150,7 +155,7 @@ impl Snapshots {
     /// Removes the older snapshots if any holds deleted material that the newest is free of.
     /// Returns the index up to which the newest is scrubbed; 0 if there is none.
     pub(crate) fn remove_unscrubbed(&self) -> Result<u64, UnusableSnapshot> {
-        let applied = self.state.applied()?.map_or(0, |applied| applied.index);
+        let applied = self.applied_index()?;
         let mut kept = self.store.kept();
         kept.retain(|stored| stored.manifest().index() <= applied);
         // A snapshot that cannot be read may hold anything.
@@ -183,29 +188,61 @@ impl Snapshots {
         if newest.is_some_and(|newest| newest.signed() == stored.signed()) {
             return Ok(());
         }
-        let mut incoming = self.receive(&stored.signed().encode(), None)?;
+        let signed = stored.signed().encode();
+        let receiver = self.store.receive(&signed, |m, bytes, s| self.verify(m, bytes, s))?;
+        let mut receiver = receiver.replacing_state_at(self.applied_index()?);
         for (number, chunk) in (0..).zip(stored.chunks(0)) {
-            incoming.accept(number, &chunk?)?;
+            receiver.accept(number, &chunk?)?;
         }
-        incoming.finish().map(drop)
+        Ok(receiver.finish().map(drop)?)
     }
 
-    /// Starts receiving a snapshot whose signed manifest a peer sent. Files that are the same in
-    /// `base` are taken from there.
+    fn applied_index(&self) -> Result<u64, UnusableSnapshot> {
+        Ok(self.state.applied()?.map_or(0, |applied| applied.index))
+    }
+
+    /// Waits until no other snapshot is arriving from a peer. Replays could otherwise fill the disk.
+    /// Each peer has its own inbox, so that none can block the leader's snapshot.
+    pub(crate) async fn permit(&self, peer: u64) -> Permit {
+        let mut guard = self.inbox_lock(peer).lock_owned().await;
+        *guard = true;
+        Permit { peer, _guard: guard }
+    }
+
+    fn inbox_lock(&self, peer: u64) -> Arc<tokio::sync::Mutex<bool>> {
+        Arc::clone(self.inboxes.lock().entry(peer).or_default())
+    }
+
+    /// As [`SnapshotStore::held_chunks`].
+    pub(crate) fn held_chunks(&self, permit: &Permit) -> Result<Vec<u8>, UnusableSnapshot> {
+        Ok(self.store.held_chunks(permit.peer)?)
+    }
+
+    /// Starts or resumes receiving a snapshot whose signed manifest a peer sent.
     ///
     /// # Errors
     /// [`UnusableSnapshot`] when the manifest's signature is rejected.
-    pub(crate) fn receive(
-        &self,
+    pub(crate) fn receive<'a>(
+        &'a self,
+        permit: &'a Permit,
         signed: &[u8],
-        base: Option<&Stored>,
-    ) -> Result<Incoming<'_>, UnusableSnapshot> {
-        let held = self.state.applied()?.map_or(0, |applied| applied.index);
-        let receiver =
-            self.store.receive_onto(base, signed, |m, bytes, s| self.verify(m, bytes, s))?;
-        let receiver = receiver.replacing_state_at(held);
-        let applied = Applied::decode(receiver.manifest().meta())?;
-        Ok(Incoming { receiver, applied })
+    ) -> Result<Incoming<'a>, UnusableSnapshot> {
+        let inbox =
+            self.store.inbox(permit.peer, signed, |m, bytes, s| self.verify(m, bytes, s))?;
+        let applied = Applied::decode(inbox.manifest().meta())?;
+        Ok(Incoming { snapshots: self, inbox, applied })
+    }
+
+    /// Deletes the unfinished transfers that were not continued since the previous call. They may
+    /// hold key material that has been deleted since.
+    pub(crate) fn discard_unused_inboxes(&self) -> Result<(), UnusableSnapshot> {
+        for peer in self.store.inboxes()? {
+            let Ok(mut was_used) = self.inbox_lock(peer).try_lock_owned() else { continue };
+            if !std::mem::take(&mut *was_used) {
+                self.store.discard_inbox(peer)?;
+            }
+        }
+        Ok(())
     }
 
     fn verify(
@@ -222,9 +259,16 @@ impl Snapshots {
     }
 }
 
-/// A snapshot that is being received. If dropped before it is finished, it leaves no files behind.
+/// The right to use a peer's inbox.
+pub(crate) struct Permit {
+    peer: u64,
+    _guard: OwnedMutexGuard<bool>,
+}
+
+/// A snapshot that is being received. If it is dropped, the next transfer resumes it.
 pub(crate) struct Incoming<'a> {
-    receiver: Receiver<'a>,
+    snapshots: &'a Snapshots,
+    inbox: Inbox<'a>,
     applied: Applied,
 }
 
@@ -234,12 +278,12 @@ impl Incoming<'_> {
         self.applied.snapshot_meta()
     }
 
-    /// Verifies the next chunk against the manifest and stores it.
+    /// Verifies a chunk against the manifest and stores it.
     ///
     /// # Errors
-    /// [`UnusableSnapshot`] for a chunk that is out of order or does not match its signed digest.
-    pub(crate) fn accept(&mut self, number: u64, chunk: &[u8]) -> Result<(), UnusableSnapshot> {
-        Ok(self.receiver.accept(number, chunk)?)
+    /// [`UnusableSnapshot`] for a chunk that does not match its signed digest.
+    pub(crate) fn accept(&self, number: u64, chunk: &[u8]) -> Result<(), UnusableSnapshot> {
+        Ok(self.inbox.accept(number, chunk)?)
     }
 
     /// Stores the snapshot once its last chunk has come.
@@ -247,6 +291,6 @@ impl Incoming<'_> {
     /// # Errors
     /// [`UnusableSnapshot`] while chunks are missing, or when the disk fails.
     pub(crate) fn finish(self) -> Result<SnapshotData, UnusableSnapshot> {
-        Ok(SnapshotData::of(self.receiver.finish()?)?)
+        Ok(SnapshotData::of(self.inbox.finish(self.snapshots.applied_index()?)?)?)
     }
 }

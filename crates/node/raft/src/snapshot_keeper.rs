@@ -1,8 +1,8 @@
 //! Keeps a recent snapshot, so that the log can be purged.
 //!
-//! An unsealed data node builds a snapshot once every `snapshot_every` entries. A sealed node or
-//! the witness fetches one from a data node when its own is that old, but not one that is ahead of
-//! its applied index. openraft is then notified, and purges the log at most up to the new snapshot.
+//! An unsealed data node builds a snapshot once every `snapshot_every` entries, or sooner if they
+//! are large. A sealed node or the witness fetches one from a data node when its own is that old,
+//! but not one that is ahead of its applied index. [`crate::purge`] then shortens the log.
 //! Successive snapshots of one node share most files, so a node keeps fetching from the same peer
 //! and gets only the changed files.
 //!
@@ -17,7 +17,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 use tonic::Status;
 use twinkeep_core::topology::NodeRole;
 
@@ -26,6 +26,7 @@ use crate::epoch_purge::EpochPurge;
 use crate::eraser::Eraser;
 use crate::metrics::{self, Origin};
 use crate::node::Shared;
+use crate::purge;
 use crate::snapshot::SnapshotData;
 use crate::transport::{PeerInfo, fetch_snapshot};
 use crate::types::{LogId, SnapshotMeta};
@@ -34,6 +35,9 @@ use crate::types::{LogId, SnapshotMeta};
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// A peer counts as available for this long after its last `Hello` response.
 const AVAILABLE_FOR: Duration = Duration::from_secs(5);
+
+/// A leader repeats an interrupted transfer at once, so one that rests this long is not needed.
+const INBOX_IDLE_MAX: Duration = Duration::from_secs(20);
 
 /// Where a node that cannot build a snapshot fetches one.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -52,6 +56,7 @@ pub(crate) enum Source {
 pub(crate) async fn run(shared: Arc<Shared>) {
     let mut eraser = Eraser::new(shared.config.erasure_deadline);
     let mut epoch_purge = EpochPurge::default();
+    let mut led_since = Instant::now();
     loop {
         sleep(POLL_INTERVAL).await;
         if is_due(&shared)
@@ -60,8 +65,18 @@ pub(crate) async fn run(shared: Arc<Shared>) {
         {
             return;
         }
+        purge::step(&shared).await;
         eraser.step(&shared).await;
         epoch_purge.step(&shared).await;
+        if shared.leader().is_none() {
+            led_since = Instant::now();
+        } else if led_since.elapsed() >= INBOX_IDLE_MAX {
+            led_since = Instant::now();
+            if let Err(error) = blocking(|| shared.snapshots.discard_unused_inboxes()) {
+                let error = &error as &dyn std::error::Error;
+                tracing::error!(error, "an unfinished snapshot cannot be deleted");
+            }
+        }
     }
 }
 
@@ -101,7 +116,9 @@ fn is_due(shared: &Shared) -> bool {
     let every = shared.config.snapshot_every;
     let applied = shared.applied_index().map_or(0, |index| index + 1);
     let covered = newest(shared).map_or(0, |index| index + 1);
-    if shared.snapshots.lost_index().is_some_and(|lost| lost >= covered) {
+    if shared.snapshots.lost_index().is_some_and(|lost| lost >= covered)
+        || intervals_in_bytes(shared) > 0
+    {
         return true;
     }
     if can_build(shared) {
@@ -114,10 +131,19 @@ fn is_due(shared: &Shared) -> bool {
     applied.saturating_sub(covered) >= every
 }
 
+/// Returns how many times the applied entries since the newest snapshot have the size of one
+/// interval.
+fn intervals_in_bytes(shared: &Shared) -> u64 {
+    let uncovered = shared.disk.bytes_after(newest(shared));
+    let applied = uncovered.saturating_sub(shared.disk.bytes_after(shared.applied_index()));
+    applied / (shared.config.log_bytes_max / 4).max(1)
+}
+
 /// Stops waiting for the usual peer once it has missed a whole interval.
 fn regular_source(shared: &Shared) -> Source {
     let age = shared.applied_index().unwrap_or(0).saturating_sub(newest(shared).unwrap_or(0));
-    if age / 2 < shared.config.snapshot_every { Source::Builder } else { Source::Any }
+    let is_recent = age / 2 < shared.config.snapshot_every && intervals_in_bytes(shared) < 2;
+    if is_recent { Source::Builder } else { Source::Any }
 }
 
 pub(crate) fn can_build(shared: &Shared) -> bool {
@@ -182,7 +208,7 @@ async fn fetched(shared: &Shared, source: Source) -> Option<SnapshotData> {
         _ => Err(Status::failed_precondition("the snapshot is beyond what is applied here")),
     };
     let limit = shared.config.snapshot_timeout;
-    match fetch_snapshot(&peer, &shared.snapshots, held.as_deref(), limit, check).await {
+    match fetch_snapshot(&peer, &shared.snapshots, limit, check).await {
         Ok(data) => Some(data),
         Err(status) => {
             tracing::warn!(peer = node, %status, "no snapshot was fetched");

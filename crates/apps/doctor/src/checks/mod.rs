@@ -126,8 +126,10 @@ fn leader(facts: &Facts) -> Option<Finding> {
 fn node_findings(facts: &Facts, node: &Node) -> Vec<Finding> {
     let mut found = Vec::new();
     found.extend(unreachable_node(facts, node));
-    if let Some(behind) = node.behind.filter(|behind| *behind > LAG_ENTRIES_MAX) {
-        let text = format!("is {behind} committed entries behind");
+    let sent = node.snapshot_percent.filter(|_| node.is_up == Some(true));
+    let behind = node.behind.filter(|behind| *behind > LAG_ENTRIES_MAX);
+    let lag = sent.map(|percent| format!("is receiving a snapshot: {percent}%"));
+    if let Some(text) = lag.or(behind.map(|count| format!("is {count} committed entries behind"))) {
         found.push(
             warning("node-behind", text, Remedy::page("runbook.md", "node-behind"))
                 .with_subject(node.id),

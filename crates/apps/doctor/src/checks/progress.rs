@@ -16,7 +16,18 @@ pub(super) fn findings(facts: &Facts) -> Vec<Finding> {
         let remedy = Remedy::from("check its disk, CPU and network").see("runbook.md", "node-slow");
         warning("node-slow", text, remedy).with_subject(*node)
     });
-    links(facts).into_iter().chain(slow).collect()
+    links(facts).into_iter().chain(slow).chain(delayed_erasure(facts)).collect()
+}
+
+fn delayed_erasure(facts: &Facts) -> Option<Finding> {
+    let awaited = facts.nodes.iter().find_map(|node| node.own.as_ref()?.erasure_waits_for)?;
+    let text = format!(
+        "deleted key material stays in the leader's files while node {} catches up, for up to an \
+         hour",
+        facts.label(awaited)
+    );
+    let remedy = Remedy::from("wait, or stop that node to erase it within minutes");
+    Some(warning("erasure-delayed", text, remedy.see("runbook.md", "node-behind")))
 }
 
 /// Returns one finding for all links, since one firewall rule or switch usually breaks several.

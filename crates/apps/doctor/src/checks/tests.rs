@@ -51,6 +51,7 @@ fn own() -> NodeReport {
         token_records: Vec::new(),
         external_problems: Vec::new(),
         job_problems: Vec::new(),
+        erasure_waits_for: None,
         rotation_problems: Vec::new(),
         audit_segments_lost: 0,
         audit_destinations: Vec::new(),
@@ -92,6 +93,7 @@ fn data(id: u64, zone: &str) -> Node {
         is_voter: true,
         is_up,
         behind,
+        snapshot_percent: None,
         own: Some(own),
     }
 }
@@ -328,6 +330,8 @@ fn stale_node_is_found() {
 fn node_that_lags_is_found() {
     assert_eq!(found(|facts| of(facts, 2).behind = Some(1_000)), [] as [&str; 0]);
     assert_eq!(found(|facts| of(facts, 5).behind = Some(1_001)), ["node-behind"]);
+    assert_eq!(found(|facts| of(facts, 5).snapshot_percent = Some(7)), ["node-behind"]);
+    assert_eq!(found(|facts| report_of(facts, 1).erasure_waits_for = Some(5)), ["erasure-delayed"]);
 }
 
 #[test]

@@ -338,6 +338,8 @@ pub struct PeerHealth {
     pub matched_index: Option<u64>,
     /// Whether it delays entries, or is too far behind to be waited for; known to the leader alone.
     pub is_slow: bool,
+    /// The progress of a snapshot that it is being sent; known to the leader alone.
+    pub snapshot_percent: Option<u32>,
 }
 
 /// Diagnostics of a node's machine and peers.
@@ -377,6 +379,8 @@ pub struct Diagnosis {
     pub settings: Vec<(&'static str, Vec<String>)>,
     /// Its background jobs that have panicked or are stalled.
     pub job_problems: Vec<twinkeep_proto::v1::JobProblem>,
+    /// The member whose catch-up delays an erasure on this node.
+    pub erasure_waits_for: Option<u64>,
     /// The operator key files that may still be on its host.
     pub operator_key_files: Vec<String>,
     /// Its mount points, each with whether a backup there would be only on this host.

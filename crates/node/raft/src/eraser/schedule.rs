@@ -27,6 +27,8 @@ pub(super) struct Schedule {
     log_kept: Duration,
     /// A forced purge includes the deletions that are due within this time: 1 minute.
     purge_ahead: Duration,
+    /// How much longer they wait for a node that is catching up: 55 minutes.
+    hold_max: Duration,
     /// The deletions that are still in the log, oldest first and at least `delay` apart.
     pending: VecDeque<Deletions>,
     /// The last deletion that is no longer in any file.
@@ -42,6 +44,7 @@ impl Schedule {
             pause: (deadline / 10, deadline * 2 / 5),
             log_kept: deadline * 4 / 5,
             purge_ahead: deadline / 5,
+            hold_max: deadline * 11,
             pending: VecDeque::new(),
             purged: 0,
             scrub_at: None,
@@ -64,6 +67,7 @@ impl Schedule {
         self.pending.push_back(Deletions { index, purge_at });
         // One overdue element represents all, which bounds the queue while erasure is stuck.
         while self.pending.get(1).is_some_and(|second| second.purge_at <= now) {
+            self.pending[1].purge_at = self.pending[0].purge_at;
             self.pending.pop_front();
         }
     }
@@ -83,6 +87,11 @@ impl Schedule {
     /// Tells whether a deletion is still in some file although any pause has ended since.
     pub(super) fn is_late(&self, now: Instant) -> bool {
         self.pending.front().is_some_and(|first| first.purge_at <= now + self.purge_ahead)
+    }
+
+    /// Tells whether the purge may still wait for a node that is catching up.
+    pub(super) fn may_hold(&self, now: Instant) -> bool {
+        self.pending.front().is_none_or(|first| now < first.purge_at + self.hold_max)
     }
 
     /// Returns the index to purge the log up to now, if any. The state and the snapshots are free
@@ -169,6 +178,17 @@ mod tests {
         schedule.note_deletion(7, DEADLINE, now);
         assert_eq!(schedule.purge_target(0, 0, now), None);
         assert_eq!(schedule.purge_target(7, 0, now), Some(7));
+    }
+
+    #[test]
+    fn later_deletions_do_not_extend_a_hold_beyond_an_hour() {
+        let (mut schedule, start) = (Schedule::new(DEADLINE), Instant::now());
+        let ended = (1..10_000).find(|second| {
+            let now = start + Duration::from_secs(*second);
+            schedule.note_deletion(*second, Duration::ZERO, now);
+            !schedule.may_hold(now)
+        });
+        assert_eq!(ended, Some(1 + 59 * 60));
     }
 
     #[test]

@@ -140,6 +140,8 @@ pub(crate) struct Shared {
     zone_wait: ::metrics::Histogram,
     /// This node's last write that succeeded without a zone.
     single_zone_index: AtomicU64,
+    /// The node whose catch-up delays an erasure.
+    pub(crate) erasure_waits_for: Mutex<Option<u64>>,
     pub(crate) leases: Leases,
     fresh: freshness::Lease,
     /// What the other data nodes have applied.

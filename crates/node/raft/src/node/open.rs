@@ -115,6 +115,7 @@ impl Node {
             raft,
             state,
             snapshots,
+            erasure_waits_for: Mutex::default(),
             roster,
             links,
             clock,

@@ -100,7 +100,10 @@ impl Shared {
             let voter = |node: u64| VoterSample {
                 matched: matched.get(&node).copied().flatten().map(|id| id.index),
                 silent_for: heard.get(&node).copied().flatten().map(|at| at.elapsed()),
-                gets_snapshot: self.links.snapshot_call_age(node) >= Some(connected_after),
+                gets_snapshot: self
+                    .links
+                    .sending(node)
+                    .is_some_and(|call| call.began.elapsed() >= connected_after),
             };
             let others = metrics.membership_config.voter_ids().filter(|node| *node != metrics.id);
             let committed = metrics.cluster_committed;

@@ -48,6 +48,8 @@ pub struct Member {
     /// Whether writes do not wait for this voter, because it fell behind or silent; known only on
     /// the leader.
     pub is_left_out: bool,
+    /// The progress of the snapshot that this leader is sending it.
+    pub snapshot_percent: Option<u32>,
     /// The applied index that it last reported.
     pub applied_index: Option<u64>,
     /// How far its wall clock is ahead of this node's, in milliseconds, as last read.
@@ -104,6 +106,8 @@ pub struct Status {
     pub applied_index: Option<u64>,
     /// The last entry that this node's newest snapshot covers.
     pub snapshot_index: Option<u64>,
+    /// The member whose catch-up delays an erasure on this node.
+    pub erasure_waits_for: Option<u64>,
     /// Whether the membership has two voter sets: a change is in progress.
     pub is_joint: bool,
     /// All members, by node id.
@@ -117,7 +121,12 @@ impl Shared {
         let led = self.led_term();
         let assessments = self.assessments();
         let own = Own { led, leader, is_on_probation: self.links.resignation.is_on_probation() };
-        observe(&self.raft, |metrics| build_status(metrics, &peer_infos, &assessments, own))
+        let mut status =
+            observe(&self.raft, |metrics| build_status(metrics, &peer_infos, &assessments, own));
+        for member in &mut status.members {
+            member.snapshot_percent = self.links.sending(member.node).map(|call| call.percent());
+        }
+        Status { erasure_waits_for: *self.erasure_waits_for.lock(), ..status }
     }
 }
 
@@ -152,6 +161,7 @@ fn build_status(
             .map(|at| openraft::Instant::elapsed(&*at)),
         is_slow: assessments.get(node).is_some_and(Assessment::is_slow),
         is_left_out: assessments.get(node).is_some_and(|of| of.progress == Progress::LeftOut),
+        snapshot_percent: None,
         applied_index: peer_infos.get(node).and_then(|reading| reading.applied_index),
         clock_ahead_ms: peer_infos.get(node).map(|reading| reading.clock_ahead_ms),
         version: peer_infos.get(node).map(|reading| reading.version.clone()),
@@ -176,6 +186,7 @@ fn build_status(
         committed_index: metrics.local_committed.map(|id| id.index),
         applied_index: metrics.last_applied.map(|id| id.index),
         snapshot_index: metrics.snapshot.map(|id| id.index),
+        erasure_waits_for: None,
         is_joint: membership.get_joint_config().len() > 1,
         members: membership.nodes().map(|(node, _)| member(node)).collect(),
     }

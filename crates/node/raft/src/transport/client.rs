@@ -163,6 +163,10 @@ impl Client {
                 Session::Open(open) => open,
                 Session::Waiting(mut input) => {
                     let Some(first) = input.next().await else { return Ok(None) };
+                    if self.peer.is_too_far_behind(&first) {
+                        // Only an error makes openraft switch to a snapshot.
+                        return Err(network_error("the entries that the node needs are purged"));
+                    }
                     let vote = first.vote;
                     let peer = Arc::clone(&self.peer);
                     let wakeup = peer.begin_session();
@@ -185,13 +189,12 @@ impl Client {
         let sent = Arc::new(AtomicU64::new(0));
         let counter = Arc::clone(&sent);
         let peer = Arc::clone(&self.peer);
-        // Ends when this node is stopping or must be silent.
+        // Ends when this node is stopping or must be silent, or when the peer needs a snapshot.
         let requests = input.scan((), move |(), mut request| {
             counter.fetch_add(1, Ordering::Relaxed);
             peer.raise_leader_commit(&mut request);
-            std::future::ready(
-                peer.append_message(&request).ok().filter(|_| !peer.is_silent(&vote)),
-            )
+            let may_send = !peer.is_silent(&vote) && !peer.is_too_far_behind(&request);
+            std::future::ready(peer.append_message(&request).ok().filter(|_| may_send))
         });
         let (requests, guard) = Cancellable::new(requests);
         let call = client.stream_append(requests);
@@ -334,7 +337,6 @@ impl RaftNetworkV2<TypeConfig> for Client {
         option: RPCOption,
     ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
         self.check_may_send(&vote)?;
-        let _call = self.peer.begin_snapshot();
         let (client, _) = self.peer.client(Purpose::Snapshots).map_err(Error::from)?;
         let header = self.peer.raft_header().map_err(Error::from)?;
         let limit = option.soft_ttl();
@@ -342,9 +344,13 @@ impl RaftNetworkV2<TypeConfig> for Client {
         let Some(stored) = snapshot.snapshot.stored().cloned() else {
             return Err(network_error("there is no snapshot to send").into());
         };
-        let send = snapshot_out::install(client, header, vote, stored, limit);
+        let sending = self.peer.begin_snapshot(stored);
+        let send = snapshot_out::install(client, header, vote, &sending, limit);
         let response = tokio::select! {
             closed = cancel => return Err(closed.into()),
+            () = sending.cancelled.cancelled() => {
+                return Err(network_error("the snapshot must be erased").into());
+            }
             response = send => response,
         };
         let response = match response {

@@ -1,9 +1,8 @@
 //! The links to every peer. Those that are needed without delay are opened early and kept warm.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
-use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -13,6 +12,7 @@ use twinkeep_core::health::LinkFault;
 use twinkeep_peer_proto::v1 as pb;
 
 use super::hello::keep_warm;
+use super::snapshot_out::{Sending, Transfer};
 use super::{NodeIdentity, Peer, PeerInfo, Transport, probe, wire};
 use crate::boot::Boot;
 use crate::lease::{Grant, LastResponse};
@@ -36,6 +36,8 @@ pub(crate) struct PeerLinks {
     replication: Arc<Replication>,
     pub(super) timing: Timing,
     is_padding: AtomicBool,
+    /// Entries before this one are not sent any more.
+    pub(super) first_sent: AtomicU64,
     peers: Mutex<BTreeMap<u64, Arc<Peer>>>,
     /// Computes the sync lease for a peer's next message. Unset until the node is assembled.
     pub(super) grants: OnceLock<Grants>,
@@ -68,6 +70,7 @@ impl PeerLinks {
             replication,
             timing,
             is_padding: AtomicBool::new(false),
+            first_sent: AtomicU64::new(0),
             peers,
             grants,
             returned_leases: ReturnedLeases::new(),
@@ -159,9 +162,36 @@ impl PeerLinks {
         peers.values().filter_map(fault).collect()
     }
 
-    /// Returns for how long the call that sends a node a snapshot has run, if there is one.
-    pub(crate) fn snapshot_call_age(&self, node: u64) -> Option<Duration> {
-        Some(self.peers.lock().get(&node)?.snapshot_call.lock().upgrade()?.elapsed())
+    /// Returns the call that sends a node a snapshot, if there is one.
+    pub(crate) fn sending(&self, node: u64) -> Option<Arc<Sending>> {
+        self.peers.lock().get(&node)?.transfer.lock().as_ref()?.1.upgrade()
+    }
+
+    /// Returns the last transfer to each node that may still be catching up.
+    pub(crate) fn transfers(&self) -> BTreeMap<u64, Transfer> {
+        let of = |peer: &Arc<Peer>| {
+            let (index, call) = peer.transfer.lock().clone()?;
+            Some((peer.node, Transfer { index, running: call.upgrade() }))
+        };
+        self.peers.lock().values().filter_map(of).collect()
+    }
+
+    /// Forgets a transfer that has ended.
+    pub(crate) fn forget_transfer(&self, node: u64) {
+        if let Some(peer) = self.peers.lock().get(&node) {
+            peer.transfer.lock().take_if(|(_, call)| call.strong_count() == 0);
+        }
+    }
+
+    /// Ends the running transfers. They resume with the newest snapshot.
+    pub(crate) fn cancel_transfers(&self) {
+        let running = self.transfers().into_values().filter_map(|transfer| transfer.running);
+        running.for_each(|call| call.cancelled.cancel());
+    }
+
+    /// Ends each replication stream that needs an entry up to `index`, which is about to be purged.
+    pub(crate) fn stop_sending(&self, index: u64) {
+        self.first_sent.fetch_max(index + 1, Ordering::Relaxed);
     }
 
     /// Closes the channels to nodes that were removed.

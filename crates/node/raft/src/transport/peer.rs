@@ -1,5 +1,6 @@
 //! The channels to one peer, and what goes with each Raft message to it.
 
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -10,10 +11,12 @@ use tokio::time::Instant;
 use twinkeep_core::id::NodeId;
 use twinkeep_peer_proto::v1 as pb;
 use twinkeep_peer_proto::v1::peer_service_client::PeerServiceClient;
+use twinkeep_storage::snapshot::Snapshot;
 
 use super::coalesce::Wakeup;
 use super::probe::LinkHistory;
 use super::round_trips::RoundTrips;
+use super::snapshot_out::Sending;
 use super::{Channel, InvalidAddress, PeerInfo, PeerLinks, Purpose, wire};
 use crate::boot::RejectedResponse;
 use crate::codec::Malformed;
@@ -38,8 +41,8 @@ pub(crate) struct Peer {
     heartbeat: Mutex<Option<Instant>>,
     /// Flushes the newest replication session.
     wakeup: Mutex<Arc<Wakeup>>,
-    /// The start of the call that sends it a snapshot, for as long as that call runs.
-    pub(super) snapshot_call: Mutex<Weak<Instant>>,
+    /// The last entry of the last snapshot for it, until it has caught up, and the call that sends it.
+    pub(super) transfer: Mutex<Option<(u64, Weak<Sending>)>>,
 }
 
 /// A channel, and the address that it was created with.
@@ -91,10 +94,18 @@ impl Peer {
     }
 
     /// Records that a snapshot is being sent, until the result is dropped.
-    pub(super) fn begin_snapshot(&self) -> Arc<Instant> {
-        let began = Arc::new(Instant::now());
-        *self.snapshot_call.lock() = Arc::downgrade(&began);
-        began
+    pub(super) fn begin_snapshot(&self, snapshot: Arc<Snapshot>) -> Arc<Sending> {
+        let (index, sending) = (snapshot.manifest().index(), Arc::new(Sending::new(snapshot)));
+        *self.transfer.lock() = Some((index, Arc::downgrade(&sending)));
+        sending
+    }
+
+    /// Tells whether a request needs entries that must be purged now.
+    pub(super) fn is_too_far_behind(&self, request: &AppendEntriesRequest<TypeConfig>) -> bool {
+        let Some((first, links)) = request.entries.first().zip(self.links.upgrade()) else {
+            return false;
+        };
+        first.log_id.index < links.first_sent.load(Ordering::Relaxed)
     }
 
     /// Returns the peer's id.

@@ -17,8 +17,7 @@ use twinkeep_peer_proto::v1::peer_service_server::{PeerService, PeerServiceServe
 use super::admission::{self, Admission, malformed};
 use super::append::{stopped, stopping};
 use super::backpressure::Streams;
-use super::snapshot_in::{self, SnapshotPermits};
-use super::{probe, snapshot_out, wire};
+use super::{probe, snapshot_in, snapshot_out, wire};
 use crate::config::MESSAGE_BYTES_MAX;
 use crate::node::{
     FORWARDED_PROPOSAL_TIMEOUT, GateError, ReadError, Reader, Round, Shared, propose_response,
@@ -37,7 +36,6 @@ const AWAIT_APPLIED_TIMEOUT: Duration = Duration::from_secs(5);
 pub(crate) struct PeerServer {
     pub(super) admission: Admission,
     pub(super) shared: Arc<Shared>,
-    pub(super) snapshot_permits: SnapshotPermits,
     pub(super) streams: Arc<Streams>,
     /// The last leader that sent a membership without an approval.
     pub(super) unapproved_from: Arc<Mutex<Option<LeaderId>>>,
@@ -50,17 +48,11 @@ impl PeerServer {
         shared: Arc<Shared>,
     ) -> PeerServiceServer<Self> {
         let admission = Admission { me: shared.me, wire, roster: Arc::clone(&shared.roster) };
-        let (snapshot_permits, unapproved_from) = (SnapshotPermits::default(), Arc::default());
+        let unapproved_from = Arc::default();
         let streams = Arc::new(Streams::new());
-        PeerServiceServer::new(Self {
-            admission,
-            shared,
-            snapshot_permits,
-            streams,
-            unapproved_from,
-        })
-        .max_decoding_message_size(MESSAGE_BYTES_MAX)
-        .max_encoding_message_size(MESSAGE_BYTES_MAX)
+        PeerServiceServer::new(Self { admission, shared, streams, unapproved_from })
+            .max_decoding_message_size(MESSAGE_BYTES_MAX)
+            .max_encoding_message_size(MESSAGE_BYTES_MAX)
     }
 
     fn hello_response(&self, request: &pb::HelloRequest) -> pb::HelloResponse {
@@ -229,6 +221,16 @@ impl PeerService for PeerServer {
         Ok(Response::new(wire::transfer_response_out(&response)))
     }
 
+    async fn list_chunks(
+        &self,
+        request: Request<pb::ListChunksRequest>,
+    ) -> Result<Response<pb::ListChunksResponse>, Status> {
+        let (connection, message) = parts(request);
+        let from = self.admission.admit(&connection, message.header.as_ref())?;
+        let held_chunks = snapshot_in::held_chunks(&self.shared, from).await?.into();
+        Ok(Response::new(pb::ListChunksResponse { held_chunks }))
+    }
+
     async fn install_snapshot(
         &self,
         request: Request<Streaming<pb::InstallSnapshotRequest>>,
@@ -245,7 +247,7 @@ impl PeerService for PeerServer {
     ) -> Result<Response<Self::FetchSnapshotStream>, Status> {
         let (connection, message) = parts(request);
         self.admission.admit(&connection, message.header.as_ref())?;
-        let responses = snapshot_out::fetched(&self.shared, &message.held_manifest)?;
+        let responses = snapshot_out::fetched(&self.shared, &message.held_chunks)?;
         Ok(Response::new(Box::pin(responses)))
     }
 

@@ -3,43 +3,33 @@
 //! The manifest's signature is verified before any file data is accepted, and the files are
 //! verified against the manifest before anything opens them.
 
-use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::time::Duration;
 
 use futures::{Stream, StreamExt, TryStreamExt};
-use parking_lot::Mutex;
-use tokio::sync::OwnedMutexGuard;
 use tokio::time::timeout;
 use tonic::{Extensions, Status, Streaming};
 use twinkeep_peer_proto::v1 as pb;
-use twinkeep_storage::snapshot::Snapshot;
 
 use super::admission::{self, malformed};
 use super::append::stopped;
 use super::server::PeerServer;
 use super::{Peer, Purpose, wire};
 use crate::blocking::blocking;
+use crate::node::Shared;
 use crate::observe::observe;
-use crate::snapshot::{SnapshotData, Snapshots, UnusableSnapshot};
+use crate::snapshot::{Permit, SnapshotData, Snapshots, UnusableSnapshot};
 use crate::types::{LogId, SnapshotMeta, Vote};
 
-/// Held while a snapshot arrives.
-type Permit = tokio::sync::Mutex<()>;
+/// Waits for a peer's inbox. A leader's retry can arrive before its aborted transfer has ended.
+async fn permit(snapshots: &Snapshots, peer: u64, limit: Duration) -> Result<Permit, Status> {
+    let permit = timeout(limit, snapshots.permit(peer)).await;
+    permit.map_err(|_| Status::resource_exhausted("another snapshot is arriving from this node"))
+}
 
-/// Lets each peer send one snapshot at a time: replays of one signed snapshot could otherwise fill
-/// the disk. Each peer has its own permit, so that no peer can block the leader's snapshot.
-#[derive(Clone, Default)]
-pub(super) struct SnapshotPermits(Arc<Mutex<BTreeMap<u64, Arc<Permit>>>>);
-
-impl SnapshotPermits {
-    /// Waits until no other snapshot is arriving from a peer. A leader's retry can arrive before
-    /// its aborted transfer has ended.
-    async fn acquire(&self, from: u64, limit: Duration) -> Result<OwnedMutexGuard<()>, Status> {
-        let permit = Arc::clone(self.0.lock().entry(from).or_default());
-        let held = timeout(limit, permit.lock_owned()).await;
-        held.map_err(|_| Status::resource_exhausted("another snapshot is arriving from this node"))
-    }
+/// Returns the digests of the chunks that a peer's snapshot may omit.
+pub(super) async fn held_chunks(shared: &Shared, peer: u64) -> Result<Vec<u8>, Status> {
+    let permit = permit(&shared.snapshots, peer, shared.config.snapshot_timeout).await?;
+    blocking(|| shared.snapshots.held_chunks(&permit)).map_err(refused)
 }
 
 /// Receives the leader's snapshot and installs it. Returns this node's vote afterwards.
@@ -70,9 +60,9 @@ pub(super) async fn install(
         _ => Err(malformed("only chunks follow the head of a snapshot")),
     });
     let limit = shared.config.snapshot_timeout;
-    let _permit = server.snapshot_permits.acquire(from, limit).await?;
+    let permit = permit(&shared.snapshots, from, limit).await?;
     let signed = &head.signed_manifest;
-    let data = receive(&shared.snapshots, signed, None, chunks, limit, check).await?;
+    let data = receive(&shared.snapshots, &permit, signed, chunks, limit, check).await?;
     let response = shared.raft.install_full_snapshot(vote, data.into_snapshot()).await;
     let response = response.map_err(|fatal| stopped(&fatal))?;
     server.recheck_starts(starts_generation)?;
@@ -97,21 +87,21 @@ fn check_last_log_id(
     }
 }
 
-/// Fetches and stores the newest signed snapshot of a peer, if `check` accepts its metadata. Files
-/// that are the same in `held` are not transferred.
+/// Fetches and stores the newest signed snapshot of a peer, if `check` accepts its metadata.
 pub(crate) async fn fetch(
     peer: &Peer,
     snapshots: &Snapshots,
-    held: Option<&Snapshot>,
     limit: Duration,
     check: impl FnOnce(&SnapshotMeta) -> Result<(), Status>,
 ) -> Result<SnapshotData, Status> {
     use pb::fetch_snapshot_response::Part;
     let client = peer.client(Purpose::Snapshots);
     let (mut client, header) = client.map_err(|e| Status::unavailable(e.to_string()))?;
-    let held_manifest = held.map(|held| held.signed().encode()).unwrap_or_default().into();
-    let call =
-        client.fetch_snapshot(pb::FetchSnapshotRequest { header: Some(header), held_manifest });
+    let permit = permit(snapshots, peer.node(), limit).await?;
+    let held_chunks = blocking(|| snapshots.held_chunks(&permit)).map_err(refused)?.into();
+    let request =
+        pb::FetchSnapshotRequest { header: Some(header), held_chunks, ..Default::default() };
+    let call = client.fetch_snapshot(request);
     let mut messages =
         timeout(limit, call).await.map_err(|_| Status::deadline_exceeded("late"))??.into_inner();
     let Some(Part::SignedManifest(signed)) = messages.message().await?.and_then(|m| m.part) else {
@@ -121,19 +111,19 @@ pub(crate) async fn fetch(
         Some(Part::Chunk(chunk)) => Ok(chunk),
         _ => Err(malformed("only chunks follow the manifest of a snapshot")),
     });
-    receive(snapshots, &signed, held, chunks, limit, check).await
+    receive(snapshots, &permit, &signed, chunks, limit, check).await
 }
 
 /// Receives the files of a snapshot. Fails when nothing arrives for `limit`.
 async fn receive(
     snapshots: &Snapshots,
+    permit: &Permit,
     signed: &[u8],
-    held: Option<&Snapshot>,
     chunks: impl Stream<Item = Result<pb::SnapshotChunk, Status>>,
     limit: Duration,
     check: impl FnOnce(&SnapshotMeta) -> Result<(), Status>,
 ) -> Result<SnapshotData, Status> {
-    let mut incoming = blocking(|| snapshots.receive(signed, held)).map_err(refused)?;
+    let incoming = blocking(|| snapshots.receive(permit, signed)).map_err(refused)?;
     check(&incoming.meta())?;
     let mut chunks = std::pin::pin!(chunks);
     loop {
@@ -154,16 +144,6 @@ fn refused(error: UnusableSnapshot) -> Status {
 mod tests {
     use super::*;
     use crate::types::LeaderId;
-
-    #[tokio::test(start_paused = true)]
-    async fn each_peer_sends_one_snapshot_at_a_time() {
-        let (snapshot_permits, limit) = (SnapshotPermits::default(), Duration::from_millis(20));
-        let first = snapshot_permits.acquire(1, limit).await.unwrap();
-        snapshot_permits.acquire(1, limit).await.unwrap_err();
-        snapshot_permits.acquire(2, limit).await.unwrap();
-        drop(first);
-        snapshot_permits.acquire(1, limit).await.unwrap();
-    }
 
     fn id(term: u64, index: u64) -> Option<LogId> {
         Some(LogId::new(LeaderId { term, node_id: 1 }, index))

@@ -4,20 +4,58 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::{Stream, StreamExt};
-use tokio::sync::{mpsc, watch};
-use tokio::time::{Instant, timeout_at};
+use parking_lot::Mutex;
+use tokio::sync::mpsc;
+use tokio::task::spawn_blocking;
+use tokio::time::{Instant, timeout, timeout_at};
 use tokio_stream::wrappers::ReceiverStream;
-use tonic::Status;
+use tokio_util::sync::CancellationToken;
+use tonic::{Code, Status};
 use twinkeep_peer_proto::v1 as pb;
 use twinkeep_peer_proto::v1::peer_service_client::PeerServiceClient;
-use twinkeep_storage::snapshot::{Manifest, Signed, Snapshot};
+use twinkeep_storage::snapshot::Snapshot;
 
 use super::{Channel, wire};
 use crate::node::Shared;
 use crate::types::Vote;
 
-/// Chunks that are read ahead of the network.
-const READ_AHEAD: usize = 2;
+/// Time for the receiver to store and install each chunk of a snapshot: two slow syncs.
+const INSTALL_TIME_PER_CHUNK: Duration = Duration::from_secs(4);
+
+/// The last snapshot that this node began to send to a peer.
+pub(crate) struct Transfer {
+    /// Its last entry.
+    pub(crate) index: u64,
+    pub(crate) running: Option<Arc<Sending>>,
+}
+
+/// A running call that sends a snapshot.
+pub(crate) struct Sending {
+    pub(crate) snapshot: Arc<Snapshot>,
+    pub(crate) began: Instant,
+    pub(super) cancelled: CancellationToken,
+    /// The number of chunks that remain, and when it last changed.
+    left: Mutex<(u64, Instant)>,
+}
+
+impl Sending {
+    pub(super) fn new(snapshot: Arc<Snapshot>) -> Self {
+        let (began, cancelled) = (Instant::now(), CancellationToken::new());
+        Self { left: Mutex::new((snapshot.manifest().chunks(), began)), snapshot, began, cancelled }
+    }
+
+    /// Returns the share of the chunks that were sent or omitted.
+    pub(crate) fn percent(&self) -> u32 {
+        let left = (100 * self.left.lock().0).div_ceil(self.snapshot.manifest().chunks().max(1));
+        100 - u32::try_from(left).unwrap_or(100)
+    }
+
+    fn deadline(&self, limit: Duration) -> Instant {
+        let (left, moved) = *self.left.lock();
+        let stored = if left == 0 { self.snapshot.manifest().chunks() } else { 0 };
+        moved + limit + INSTALL_TIME_PER_CHUNK * u32::try_from(stored).unwrap_or(u32::MAX)
+    }
+}
 
 /// Why a snapshot did not arrive.
 pub(super) enum Failure {
@@ -27,45 +65,55 @@ pub(super) enum Failure {
     Refused(Status),
 }
 
-/// Sends a snapshot and waits until the peer has installed or refused it. Fails when no chunk is
-/// sent and no response arrives for `limit`.
+/// Sends the chunks that a peer lacks, and waits until it has installed or refused the snapshot.
+/// Fails when no chunk is sent for `limit`.
 pub(super) async fn install(
     mut client: PeerServiceClient<Channel>,
     header: pb::Header,
     vote: Vote,
-    snapshot: Arc<Snapshot>,
+    sending: &Arc<Sending>,
     limit: Duration,
 ) -> Result<pb::InstallSnapshotResponse, Failure> {
     use pb::install_snapshot_request::Part;
+    let listing = client.list_chunks(pb::ListChunksRequest { header: Some(header.clone()) });
+    let held = match timeout(limit, listing).await.map_err(|_| Failure::Late)? {
+        Ok(response) => response.into_inner().held_chunks,
+        // The previous release needs every chunk.
+        Err(status) if status.code() == Code::Unimplemented => bytes::Bytes::new(),
+        Err(status) => return Err(Failure::Refused(status)),
+    };
+    let snapshot = Arc::clone(&sending.snapshot);
+    let needed = snapshot.chunks_not_in(&held);
+    *sending.left.lock() = (needed.len() as u64, Instant::now());
     let head = pb::InstallSnapshotHead {
         header: Some(header),
         vote: Some(wire::vote_out(&vote)),
         signed_manifest: snapshot.signed().encode().into(),
     };
-    let (moved, last_move) = watch::channel(Instant::now());
-    let parts = futures::stream::once(async { Part::Head(head) })
-        .chain(chunks(snapshot, None).map(Part::Chunk))
-        .map(move |part| {
-            moved.send_replace(Instant::now());
-            pb::InstallSnapshotRequest { part: Some(part) }
-        });
-    let mut call = Box::pin(client.install_snapshot(parts));
-    loop {
-        let until = *last_move.borrow() + limit;
-        match timeout_at(until, &mut call).await {
-            Ok(Ok(response)) => return Ok(response.into_inner()),
-            Ok(Err(status)) => return Err(Failure::Refused(status)),
-            Err(_) if *last_move.borrow() + limit > Instant::now() => {}
-            Err(_) => return Err(Failure::Late),
+    // The connection may keep the stream for longer than the call.
+    let progress = Arc::downgrade(sending);
+    let chunks = chunks(snapshot, needed, limit).map(move |chunk| {
+        if let Some(sending) = progress.upgrade() {
+            let mut left = sending.left.lock();
+            *left = (left.0 - 1, Instant::now());
+        }
+        Part::Chunk(chunk)
+    });
+    let parts = futures::stream::once(async { Part::Head(head) }).chain(chunks);
+    let requests = parts.map(|part| pb::InstallSnapshotRequest { part: Some(part) });
+    let mut call = Box::pin(client.install_snapshot(requests));
+    while sending.deadline(limit) > Instant::now() {
+        if let Ok(response) = timeout_at(sending.deadline(limit), &mut call).await {
+            return response.map(tonic::Response::into_inner).map_err(Failure::Refused);
         }
     }
+    Err(Failure::Late)
 }
 
-/// Streams the newest signed snapshot to a peer that fetches it, without the files that are the
-/// same in the snapshot that the peer holds.
+/// Streams the newest signed snapshot to a peer that fetches it, without the chunks that it holds.
 pub(super) fn fetched(
     shared: &Shared,
-    held_manifest: &[u8],
+    held: &[u8],
 ) -> Result<impl Stream<Item = Result<pb::FetchSnapshotResponse, Status>> + use<>, Status> {
     use pb::fetch_snapshot_response::Part;
     let newest = shared.snapshots.newest().map_err(|error| {
@@ -75,31 +123,32 @@ pub(super) fn fetched(
     let stored = newest.and_then(|newest| newest.stored().cloned());
     let snapshot = stored.ok_or_else(|| Status::not_found("this node has no snapshot"))?;
     let signed = Part::SignedManifest(snapshot.signed().encode().into());
-    // It needs no signature check: a false manifest only withholds files from its sender.
-    let held = Signed::decode(held_manifest).ok().map(|(_, manifest)| manifest);
-    let parts =
-        futures::stream::once(async { signed }).chain(chunks(snapshot, held).map(Part::Chunk));
+    let needed = snapshot.chunks_not_in(held);
+    let chunks = chunks(snapshot, needed, shared.config.snapshot_timeout).map(Part::Chunk);
+    let parts = futures::stream::once(async { signed }).chain(chunks);
     Ok(parts.map(|part| Ok(pb::FetchSnapshotResponse { part: Some(part) })))
 }
 
-/// Reads a snapshot chunk by chunk, a little ahead of the network. Ends early if a file does not
-/// match the signed manifest; the receiver then discards the incomplete snapshot.
+/// Reads chunks a little ahead of the network. Ends early if a file does not match the signed
+/// manifest, or if the peer takes nothing for `limit`, since the snapshot's files stay until then.
 fn chunks(
     snapshot: Arc<Snapshot>,
-    held: Option<Manifest>,
+    numbers: Vec<u64>,
+    limit: Duration,
 ) -> impl Stream<Item = pb::SnapshotChunk> + Send {
-    let (chunks, read) = mpsc::channel(READ_AHEAD);
-    tokio::task::spawn_blocking(move || {
-        for (number, chunk) in snapshot.chunks_missing_in(held.as_ref()) {
-            let data = match chunk {
-                Ok(data) => data.into(),
-                Err(error) => {
+    let (chunks, read) = mpsc::channel(1);
+    tokio::spawn(async move {
+        for number in numbers {
+            let snapshot = Arc::clone(&snapshot);
+            let data = match spawn_blocking(move || snapshot.chunk(number)).await {
+                Ok(Ok(data)) => data.into(),
+                Ok(Err(error)) => {
                     let error = &error as &dyn std::error::Error;
                     return tracing::error!(error, "a snapshot cannot be read");
                 }
+                Err(_) => return,
             };
-            if chunks.blocking_send(pb::SnapshotChunk { number, data }).is_err() {
-                // The transfer was cancelled.
+            if chunks.send_timeout(pb::SnapshotChunk { number, data }, limit).await.is_err() {
                 return;
             }
         }

@@ -27,10 +27,25 @@ fn ciphertext(name: &str) -> Vec<u8> {
 }
 
 fn create(name: &str, id: u8) -> Command {
+    create_with(name, [id; 16], ciphertext(name))
+}
+
+pub(crate) fn delete(name: &str, id: [u8; 16]) -> Command {
+    SecretChange::Edit {
+        instance: INSTANCE,
+        name: name.parse().unwrap(),
+        expected: (ValueId::from_bytes(id), Revision::FIRST),
+        precondition: Default::default(),
+        edit: SecretEdit::ForceDelete,
+    }
+    .into()
+}
+
+pub(crate) fn create_with(name: &str, id: [u8; 16], ciphertext: Vec<u8>) -> Command {
     let value = Value {
-        id: ValueId::from_bytes([id; 16]),
-        data_key: SealedBlob::from_envelope(vec![id]),
-        ciphertext: SealedBlob::from_envelope(ciphertext(name)),
+        id: ValueId::from_bytes(id),
+        data_key: SealedBlob::from_envelope(vec![id[0]]),
+        ciphertext: SealedBlob::from_envelope(ciphertext),
     };
     let version = NewVersion { id: None, key: KeyId::from_bytes([1; 16]), binary: false, value };
     SecretChange::Create(Create {
@@ -52,7 +67,7 @@ async fn apply(cluster: &Cluster, commands: Vec<Command>) -> u64 {
     done.index
 }
 
-fn contains(path: &Path, needle: &[u8]) -> bool {
+pub(crate) fn contains(path: &Path, needle: &[u8]) -> bool {
     match fs::read_dir(path) {
         Ok(entries) => entries.flatten().any(|entry| contains(&entry.path(), needle)),
         Err(_) => fs::read(path).is_ok_and(|file| file.windows(needle.len()).any(|w| w == needle)),
@@ -93,14 +108,7 @@ async fn delete_with_a_node_down(config: Config) -> (Cluster, u64) {
     assert!((1..=5).all(|node| has_on_disk(&cluster, node, "deleted")));
     cluster.kill(ABSENT);
     cluster.wait_stopped(ABSENT).await;
-    let delete = SecretChange::Edit {
-        instance: INSTANCE,
-        name: "deleted".parse().unwrap(),
-        expected: (ValueId::from_bytes([1; 16]), Revision::FIRST),
-        precondition: Default::default(),
-        edit: SecretEdit::ForceDelete,
-    };
-    let index = apply(&cluster, vec![delete.into()]).await;
+    let index = apply(&cluster, vec![delete("deleted", [1; 16])]).await;
     (cluster, index)
 }
 

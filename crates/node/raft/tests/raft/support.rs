@@ -241,7 +241,7 @@ pub(crate) struct Machine {
     pub(crate) record: NodeRecord,
     pub(crate) folder: PathBuf,
     key: PrivateKey,
-    address: SocketAddr,
+    pub(crate) address: SocketAddr,
     /// The nodes that its join response named: the members at that time.
     pins: Vec<Pin>,
     /// The command key that it trusts before it has any state.
@@ -254,7 +254,7 @@ pub(crate) struct Machine {
 pub(crate) struct Running {
     pub(crate) node: Node,
     pub(crate) state: Arc<StateDb>,
-    log: Arc<LogDb>,
+    pub(crate) log: Arc<LogDb>,
     /// The task that serves the peer port, once the node is started.
     server: Option<JoinHandle<()>>,
 }

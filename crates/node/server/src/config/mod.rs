@@ -299,11 +299,15 @@ pub(crate) struct SnapshotConfig {
     /// Number of log entries retained after a snapshot, so that a briefly unavailable node can
     /// catch up from the log. Default 10000.
     pub(crate) kept_entries: u64,
+    /// The size of the log's entries, in MiB, beyond which they are purged even if a node needs them
+    /// to catch up. A snapshot is also built after a quarter of this size, and `kept-entries` is
+    /// limited to an eighth. At least 32. Default 512.
+    pub(crate) log_mib: u32,
 }
 
 impl Default for SnapshotConfig {
     fn default() -> Self {
-        Self { every_entries: 20_000, kept_entries: 10_000 }
+        Self { every_entries: 20_000, kept_entries: 10_000, log_mib: 512 }
     }
 }
 
@@ -496,6 +500,9 @@ impl Config {
         }
         if self.snapshot.every_entries == 0 {
             problems.push("snapshot.every-entries must be at least 1".to_owned());
+        }
+        if self.snapshot.log_mib < 32 {
+            problems.push("snapshot.log-mib must be at least 32".to_owned());
         }
         if self.leadership.fail_back_after < LeadershipConfig::FAIL_BACK_AFTER_MIN {
             problems.push("leadership.fail-back-after must be at least 500ms".to_owned());

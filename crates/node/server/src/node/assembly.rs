@@ -287,6 +287,7 @@ fn raft_config(
         timing: Timing::of(profile),
         snapshot_every: config.snapshot.every_entries,
         log_kept: config.snapshot.kept_entries,
+        log_bytes_max: u64::from(config.snapshot.log_mib) << 20,
         fail_back_after: config.leadership.fail_back_after,
         stall_timeout: config.replication.stall_timeout,
         keeps_snapshots: has_threads,

@@ -13,7 +13,7 @@ use twinkeep_core::clock::{Clock, now_ms};
 use twinkeep_core::health::Disk;
 use twinkeep_core::id::{Epoch, NodeId};
 use twinkeep_core::name::CallerName;
-use twinkeep_core::outcome::{Applied, Outcome, Refusal};
+use twinkeep_core::outcome::{Applied, Outcome};
 use twinkeep_core::record::{ClusterRecord, ClusterVersion, CommandKey, Mode, NodeRecord, Record};
 use twinkeep_core::topology::{NodeRole, Standing};
 use twinkeep_jobs::{Schedule, Supervisor};
@@ -142,7 +142,8 @@ impl Cluster {
 
 fn peer_health(member: &Member, heard: bool) -> PeerHealth {
     let reachable = heard || member.silent_for.is_some_and(|silence| silence <= SILENT_MAX);
-    PeerHealth { reachable, matched_index: member.matched_index, is_slow: member.lags() }
+    let Member { matched_index, snapshot_percent, .. } = *member;
+    PeerHealth { reachable, matched_index, is_slow: member.lags(), snapshot_percent }
 }
 
 pub(crate) fn request_error(error: IssueError) -> ClusterError {
@@ -428,6 +429,7 @@ mod tests {
             silent_for: None,
             is_slow: true,
             is_left_out: true,
+            snapshot_percent: None,
             applied_index: None,
             clock_ahead_ms: None,
             version: None,

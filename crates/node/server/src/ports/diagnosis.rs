@@ -76,6 +76,7 @@ impl Diagnostics {
             public_key: self.node.public_key().map(|key| key.spki()).unwrap_or_default(),
             settings: self.settings.clone(),
             job_problems: self.jobs.problems(),
+            erasure_waits_for: node.status().erasure_waits_for,
             operator_key_files: remaining(&self.doctor.operator_key_files),
             mounts: match self.doctor.backup_copied_off_host {
                 true => Vec::new(),

@@ -20,6 +20,7 @@ use std::path::{Path, PathBuf};
 use bytes::Bytes;
 
 use super::mark::Mark;
+use super::sizes::Sizes;
 use super::{Note, keys, wal};
 use crate::disk::DiskError;
 use crate::engine::{self, DEFAULT, Rocks, Rows};
@@ -138,6 +139,7 @@ pub(super) struct Recovered {
     pub(super) notes: [Option<Bytes>; Note::ALL.len()],
     /// First and last entry.
     pub(super) entries: Option<(u64, u64)>,
+    pub(super) sizes: Sizes,
 }
 
 impl Recovered {
@@ -192,13 +194,15 @@ fn recover(db: &dyn Rows, is_stamped: bool) -> Result<Recovered, OpenError> {
     }
     let purged = numbered(keys::PURGED, "purge marker")?;
     let expected = purged.as_ref().map(|(index, _)| index.saturating_add(1));
+    let mut sizes = Sizes::default();
     Ok(Recovered {
         batch,
         vote: value(db, keys::VOTE, "vote")?.map(Bytes::from),
         committed: numbered(keys::COMMITTED, "commit marker")?,
         snapshot: number(keys::SNAPSHOT, "snapshot marker")?,
         notes: notes(db)?,
-        entries: check_entries(db, expected)?,
+        entries: check_entries(db, expected, &mut sizes)?,
+        sizes,
         purged,
     })
 }
@@ -220,6 +224,7 @@ fn value(db: &dyn Rows, key: &[u8], what: &'static str) -> Result<Option<Vec<u8>
 fn check_entries(
     db: &dyn Rows,
     mut expected: Option<u64>,
+    sizes: &mut Sizes,
 ) -> Result<Option<(u64, u64)>, OpenError> {
     let mut span = None;
     for row in db.scan(DEFAULT, keys::ENTRIES, None) {
@@ -228,7 +233,7 @@ fn check_entries(
         if let Some(expected) = expected.filter(|index| *index != found) {
             return Err(OpenError::Gap { expected, found });
         }
-        record::unframe("log entry", &key, &framed)?;
+        sizes.push(record::unframe("log entry", &key, &framed)?.len());
         span = Some((span.map_or(found, |(first, _)| first), found));
         expected = found.checked_add(1);
     }

@@ -21,6 +21,7 @@ mod check;
 mod keys;
 mod mark;
 mod queue;
+mod sizes;
 mod wal;
 mod writer;
 
@@ -48,8 +49,8 @@ use crate::metrics::Usage;
 use crate::recent::{RecentSyncs, Syncs};
 use crate::record::{self, Damaged};
 
-/// Number of purged entries after which a compaction reclaims their space.
-const COMPACT_AFTER_PURGED: u64 = 100_000;
+/// Bytes of purged entries after which a compaction reclaims their space.
+const COMPACT_AFTER_BYTES: u64 = 64 << 20;
 
 /// The name of the [`mark`]'s file.
 const MARK_FILE: &str = "acknowledged";
@@ -112,7 +113,7 @@ pub struct LogDb {
     rows: Arc<dyn Engine>,
     queue: Arc<Queue>,
     write_mode: WriteMode,
-    /// Entries purged since the last compaction.
+    /// Bytes purged since the last compaction.
     uncompacted: AtomicU64,
     syncs: Arc<RecentSyncs>,
     /// `None` for a log without a folder.
@@ -276,10 +277,10 @@ impl LogDb {
     /// # Errors
     /// [`WriteError::Failed`] after a failure.
     pub fn purge(&self, upto: u64, marker: Bytes) -> Result<(), WriteError> {
-        let first = self.span().map_or(upto, |(first, _)| first);
+        let before = self.bytes_after(None);
+        let gone = before.saturating_sub(self.bytes_after(Some(upto)));
         self.wait(|done| self.queue.purge(upto, marker, done))?;
-        let gone = upto.saturating_add(1).saturating_sub(first);
-        if self.uncompacted.fetch_add(gone, Ordering::Relaxed) + gone >= COMPACT_AFTER_PURGED {
+        if self.uncompacted.fetch_add(gone, Ordering::Relaxed) + gone >= COMPACT_AFTER_BYTES {
             self.uncompacted.store(0, Ordering::Relaxed);
             self.rows.compact(DEFAULT, keys::ENTRIES, &keys::entry(upto));
         }
@@ -408,6 +409,23 @@ impl LogDb {
     pub fn appended(&self) -> (Option<u64>, u64) {
         let inner = self.queue.lock();
         (inner.view.last(), inner.view.appended_bytes)
+    }
+
+    /// Returns the size of the entries after `index`, or of all entries.
+    #[must_use]
+    pub fn bytes_after(&self, index: Option<u64>) -> u64 {
+        let inner = self.queue.lock();
+        let first = inner.view.entries.map_or(0, |(first, _)| first);
+        let next = index.map_or(0, |index| index.saturating_add(1));
+        inner.view.sizes.without_first(next.saturating_sub(first))
+    }
+
+    /// Returns the last entry that must be purged to leave at most `bytes`, if any.
+    #[must_use]
+    pub fn last_beyond(&self, bytes: u64) -> Option<u64> {
+        let inner = self.queue.lock();
+        let (first, _) = inner.view.entries?;
+        Some(first + inner.view.sizes.surplus(bytes).checked_sub(1)?)
     }
 
     /// Returns the index up to which all entries are synced; `None` if no entry is.

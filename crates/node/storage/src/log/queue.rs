@@ -15,6 +15,7 @@ use parking_lot::{Condvar, Mutex, MutexGuard};
 
 use super::Note;
 use super::check::Recovered;
+use super::sizes::Sizes;
 use crate::disk::DiskError;
 use crate::engine;
 
@@ -145,6 +146,7 @@ pub(super) struct Inner {
 pub(super) struct View {
     /// First and last entry.
     pub(super) entries: Option<(u64, u64)>,
+    pub(super) sizes: Sizes,
     pub(super) purged: Option<(u64, Bytes)>,
     /// The last durable vote.
     pub(super) vote: Option<Bytes>,
@@ -200,6 +202,7 @@ impl View {
         let (Some((first, _)), Some(last)) = (entries.first(), last) else { return Ok(()) };
         self.entries = Some((self.entries.map_or(*first, |(first, _)| first), last));
         self.tail.extend(entries.iter().map(|(index, entry)| (*index, (ticket, entry.clone()))));
+        entries.iter().for_each(|(_, entry)| self.sizes.push(entry.len()));
         self.appended_bytes += entries.iter().map(|(_, entry)| entry.len() as u64).sum::<u64>();
         Ok(())
     }
@@ -218,6 +221,7 @@ impl View {
             return Ok(None);
         }
         self.entries = (from > first).then(|| (first, from - 1));
+        self.sizes.keep_first(from - first);
         self.tail.split_off(&from);
         self.recent.split_off(&from);
         self.removals += 1;
@@ -231,6 +235,7 @@ impl View {
         let (first, last) = self.entries.filter(|(first, _)| *first <= upto)?;
         self.entries = (last > upto).then_some((upto.saturating_add(1), last));
         let kept = self.entries.map_or(u64::MAX, |(first, _)| first);
+        self.sizes.remove_first(kept - first);
         self.tail = self.tail.split_off(&kept);
         self.recent = self.recent.split_off(&kept);
         self.removals += 1;
@@ -242,6 +247,7 @@ impl Queue {
     pub(super) fn new(found: Recovered) -> Self {
         let view = View {
             entries: found.entries,
+            sizes: found.sizes,
             purged: found.purged,
             vote: found.vote,
             committed: found.committed,

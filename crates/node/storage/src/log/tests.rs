@@ -244,6 +244,28 @@ fn purge_beyond_the_end_leaves_an_empty_log_that_continues_there() {
 }
 
 #[test]
+fn sizes_follow_truncations_purges_and_restarts() {
+    let dir = filled();
+    let log = dir.open().unwrap();
+    log.truncate_after(Some(7)).unwrap();
+    log.purge(2, Bytes::new()).unwrap();
+    append(&log, 8..11);
+    // Entries 3 to 9 have seven bytes, and entry 10 has eight.
+    let check = |log: &LogDb| {
+        let after = [None, Some(1), Some(3), Some(9), Some(10), Some(u64::MAX)];
+        assert_eq!(after.map(|index| log.bytes_after(index)), [57, 57, 50, 8, 0, 0]);
+        let beyond = [57, 56, 8, 7].map(|bytes| log.last_beyond(bytes));
+        assert_eq!(beyond, [None, Some(3), Some(9), Some(10)]);
+    };
+    check(&log);
+    drop(log);
+    let log = dir.open().unwrap();
+    check(&log);
+    log.purge(20, Bytes::new()).unwrap();
+    assert_eq!((log.bytes_after(None), log.last_beyond(0)), (0, None));
+}
+
+#[test]
 fn read_stops_at_the_limit_but_returns_at_least_one_entry() {
     let dir = filled();
     let log = dir.open().unwrap();

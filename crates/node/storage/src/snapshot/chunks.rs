@@ -1,10 +1,12 @@
 //! Reads a snapshot chunk by chunk, and verifies each chunk against the manifest.
 
+use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::ErrorKind;
 use std::os::unix::fs::FileExt;
 
-use super::{Manifest, Snapshot, SnapshotError};
+use super::manifest::Digest;
+use super::{Snapshot, SnapshotError};
 use crate::disk::IoContext;
 
 /// An iterator over a snapshot's chunks, in order. Uses one chunk of memory.
@@ -66,22 +68,19 @@ impl Iterator for Chunks<'_> {
 }
 
 impl Snapshot {
-    /// Reads the chunks starting at number `from`; 0 is the first. An interrupted transfer resumes
-    /// at [`super::Receiver::next_chunk`].
+    /// Reads the chunks starting at number `from`; 0 is the first.
     #[must_use]
     pub fn chunks(&self, from: u64) -> Chunks<'_> {
         Chunks::of(self, from)
     }
 
-    /// Reads the chunks that a receiver needs if it has the snapshot `held`, with their numbers.
-    /// See [`super::SnapshotStore::receive_onto`].
-    pub fn chunks_missing_in(
-        &self,
-        held: Option<&Manifest>,
-    ) -> impl Iterator<Item = (u64, Result<Vec<u8>, SnapshotError>)> {
-        let (shared, mut chunks) = (self.manifest().shared_with(held), Chunks::of(self, 0));
-        let missing = (0..self.manifest().chunks()).filter(move |n| !shared.chunks.contains(n));
-        missing.map(move |number| (number, chunks.read(number)))
+    /// Returns the numbers of the chunks that a receiver needs, given its
+    /// [`super::SnapshotStore::held_chunks`].
+    #[must_use]
+    pub fn chunks_not_in(&self, held: &[u8]) -> Vec<u64> {
+        let held: BTreeSet<&Digest> = held.as_chunks().0.iter().collect();
+        let all = self.manifest().digests().zip(0..);
+        all.filter(|(digest, _)| !held.contains(digest)).map(|(_, number)| number).collect()
     }
 
     /// Reads one chunk, for a sender that cannot hold a borrow while it waits.

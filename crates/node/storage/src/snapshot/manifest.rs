@@ -38,6 +38,9 @@ const DIGEST_BYTES: usize = digest::SHA256_OUTPUT_LEN;
 const MAGIC: &[u8] = b"TWKSNAP\x01";
 const SIGNED_KEY: &[u8] = b"snapshot";
 
+/// The SHA-256 of a chunk.
+pub(super) type Digest = [u8; DIGEST_BYTES];
+
 /// Why a manifest is rejected.
 #[derive(Debug, thiserror::Error)]
 pub enum InvalidManifest {
@@ -182,6 +185,11 @@ impl Manifest {
         self.files.iter().map(|file| file.name.as_str())
     }
 
+    /// Returns the digests of all chunks, in order.
+    pub(super) fn digests(&self) -> impl Iterator<Item = Digest> {
+        self.files.iter().flat_map(|file| file.digests.as_chunks().0).copied()
+    }
+
     /// Returns the names of the files without contents.
     pub(super) fn empty_files(&self) -> impl Iterator<Item = &str> {
         self.files.iter().filter(|file| file.bytes == 0).map(|file| file.name.as_str())
@@ -299,7 +307,7 @@ pub(super) struct ChunkAt<'a> {
     /// The byte offset within the file.
     pub(super) offset: u64,
     pub(super) len: usize,
-    digest: &'a [u8],
+    pub(super) digest: &'a [u8],
 }
 
 impl ChunkAt<'_> {
@@ -341,6 +349,12 @@ pub struct Signed {
 }
 
 impl Signed {
+    /// Returns the error for a chunk that does not match the manifest.
+    pub(super) fn torn(&self, manifest: &Manifest, chunk: u64) -> SnapshotError {
+        let file = manifest.chunk(chunk).map_or("no file", |at| at.file).to_owned();
+        SnapshotError::Torn { name: self.name(manifest), file, chunk }
+    }
+
     pub(super) fn new(manifest: Vec<u8>, signature: Vec<u8>) -> Self {
         Self { manifest, signature }
     }

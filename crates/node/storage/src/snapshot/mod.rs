@@ -16,6 +16,7 @@
 
 mod build;
 mod chunks;
+mod inbox;
 mod manifest;
 mod receive;
 mod store;
@@ -31,6 +32,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use twinkeep_core::state::Fault;
 
 pub use self::chunks::Chunks;
+pub use self::inbox::Inbox;
 pub use self::manifest::{CHUNK_BYTES, InvalidManifest, Manifest, Signed};
 pub use self::receive::Receiver;
 pub use self::store::{KEPT, SnapshotStore};
@@ -75,6 +77,12 @@ pub enum SnapshotError {
         expected: u64,
         /// The chunk that arrived.
         found: u64,
+    },
+    /// A transfer ended before all chunks had arrived.
+    #[error("the transfer ended without {missing} chunks; the next one resumes it")]
+    Incomplete {
+        /// The number of chunks.
+        missing: usize,
     },
     /// The state is empty: there is nothing to take a snapshot of.
     #[error("nothing was applied yet")]
@@ -158,8 +166,7 @@ impl Snapshot {
     }
 
     fn torn(&self, chunk: u64) -> SnapshotError {
-        let file = self.manifest.chunk(chunk).expect("it has been read").file.to_owned();
-        SnapshotError::Torn { name: self.signed.name(&self.manifest), file, chunk }
+        self.signed.torn(&self.manifest, chunk)
     }
 
     fn retire(&self) {

@@ -1,4 +1,4 @@
-//! Receives a snapshot from a peer, chunk by chunk. Uses one chunk of memory.
+//! Writes a snapshot's files from its chunks, in order. Uses one chunk of memory.
 
 use std::collections::BTreeSet;
 use std::fs::File;
@@ -40,36 +40,40 @@ impl SnapshotStore {
     where
         E: Into<Box<dyn std::error::Error + Send + Sync>>,
     {
-        self.receive_onto(None, signed, verify)
+        let (signed, manifest) = self.authenticated(signed, verify)?;
+        self.receive_onto(None, signed, manifest)
     }
 
-    /// As [`Self::receive`], but takes the files that are the same in `held` from there. The sender
-    /// may omit their chunks ([`Snapshot::chunks_missing_in`]); if it sends them, they are ignored.
-    ///
-    /// # Errors
-    /// As [`Self::receive`].
-    pub fn receive_onto<E>(
+    pub(super) fn authenticated<E>(
         &self,
-        held: Option<&Snapshot>,
         signed: &[u8],
         verify: impl FnOnce(&Manifest, &[u8], &[u8]) -> Result<(), E>,
-    ) -> Result<Receiver<'_>, SnapshotError>
+    ) -> Result<(Signed, Manifest), SnapshotError>
     where
         E: Into<Box<dyn std::error::Error + Send + Sync>>,
     {
         let (signed, manifest) = Signed::decode(signed)?;
         manifest.check_cluster(self.cluster())?;
         signed.authenticate(&manifest, verify)?;
+        Ok((signed, manifest))
+    }
+
+    /// Takes the files that are the same in `held` from there, and skips their chunks.
+    pub(super) fn receive_onto(
+        &self,
+        held: Option<&Snapshot>,
+        signed: Signed,
+        manifest: Manifest,
+    ) -> Result<Receiver<'_>, SnapshotError> {
         let work = self.work_dir();
         std::fs::create_dir(work.path()).at("create", work.path())?;
         let shared = manifest.shared_with(held.map(Snapshot::manifest));
-        for name in manifest.files() {
-            let path = work.path().join(name);
-            match held.filter(|_| shared.names.contains(name)) {
-                Some(held) => disk::link_or_copy(&held.folder().join(name), &path)?,
-                // Empty files have no chunks, but RocksDB requires them to exist.
-                None => File::create(&path).and_then(|file| file.sync_all()).at("create", &path)?,
-            }
+        for (name, held) in shared.names.iter().filter_map(|name| Some((name, held?))) {
+            disk::link_or_copy(&held.folder().join(name), &work.path().join(name))?;
+        }
+        // Empty files have no chunks, but RocksDB requires them to exist.
+        for path in manifest.empty_files().map(|name| work.path().join(name)) {
+            File::create(&path).and_then(|file| file.sync_all()).at("create", &path)?;
         }
         let mut receiver = Receiver {
             store: self,
@@ -100,7 +104,7 @@ impl Receiver<'_> {
         Self { applied_index, ..self }
     }
 
-    /// Returns the number of the next expected chunk, at which an interrupted transfer resumes.
+    /// Returns the number of the next expected chunk.
     #[must_use]
     pub fn next_chunk(&self) -> u64 {
         self.next
@@ -117,22 +121,17 @@ impl Receiver<'_> {
     /// [`SnapshotError::OutOfOrder`] for another chunk, [`SnapshotError::Torn`] for a chunk that
     /// does not match the manifest. The correct chunk can still be sent afterwards.
     pub fn accept(&mut self, number: u64, chunk: &[u8]) -> Result<(), SnapshotError> {
-        // Each chunk of a shared file may arrive once.
-        if number < self.next && self.shared.remove(&number) {
-            return Ok(());
-        }
         let at = self.manifest.chunk(number).filter(|_| number == self.next);
         let Some(at) = at else {
             return Err(SnapshotError::OutOfOrder { expected: self.next, found: number });
         };
         if !at.matches(chunk) {
-            let name = self.signed.name(&self.manifest);
-            return Err(SnapshotError::Torn { name, file: at.file.to_owned(), chunk: number });
+            return Err(self.signed.torn(&self.manifest, number));
         }
         let path = self.work.path().join(at.file);
         let file = match self.open.take() {
             Some((name, file)) if name == at.file => file,
-            _ => File::options().write(true).open(&path).at("open", &path)?,
+            _ => File::create_new(&path).at("create", &path)?,
         };
         file.write_all_at(chunk, at.offset).at("write", &path)?;
         if at.ends(&self.manifest) {

@@ -2,6 +2,7 @@
 //!
 //! `<last entry>-<tag>/` is a complete snapshot, and `work-<n>/` is a snapshot that is being built
 //! or received. Work folders left by a crash are deleted at the next start.
+//! `inbox-<peer>/` has the chunks of an unfinished transfer, which survive a restart.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -47,6 +48,9 @@ impl SnapshotStore {
             let folder = root.join(&name);
             if name.starts_with(WORK_PREFIX) {
                 fs::remove_dir_all(&folder).at("remove", &folder)?;
+                continue;
+            }
+            if name.starts_with(super::inbox::PREFIX) {
                 continue;
             }
             match load(&folder, cluster) {
@@ -155,6 +159,10 @@ impl SnapshotStore {
             }
             stays
         });
+    }
+
+    pub(super) fn root(&self) -> &Path {
+        &self.root
     }
 
     pub(super) fn cluster(&self) -> ClusterId {

@@ -81,8 +81,7 @@ where
         chunk.resize(at.len, 0);
         input.read_exact(&mut chunk)?;
         if !at.matches(&chunk) {
-            let (name, file) = (signed.name(&manifest), at.file.to_owned());
-            return Err(SnapshotError::Torn { name, file, chunk: number });
+            return Err(signed.torn(&manifest, number));
         }
         number += 1;
     }

@@ -431,25 +431,69 @@ fn file_of_another_node_with_the_same_name_is_hashed() {
     own.verify().unwrap();
 }
 
-#[test]
-fn files_that_the_receiver_holds_need_not_be_sent() {
-    for sender_omits in [true, false] {
-        let (from, to) = (Node::filled(1, 1, 10), Node::new(1, 2));
-        let held = transfer(&from.build(), &to);
-        from.apply(11, 20);
-        let new = from.build();
-        let signed = new.signed().encode();
-        let mut receiver = to.snapshots.receive_onto(Some(&*held), &signed, verify).unwrap();
-        let mut omitted = new.manifest().chunks();
-        for (number, chunk) in new.chunks_missing_in(sender_omits.then(|| held.manifest())) {
-            receiver.accept(number, &chunk.unwrap()).unwrap();
-            omitted -= 1;
-        }
-        let shared = held.manifest().sst_files().len() as u64;
-        assert!(shared > 0 && omitted == if sender_omits { shared } else { 0 }, "{omitted}");
-        to.state.install(&receiver.finish().unwrap(), verify).unwrap();
-        assert_eq!(to.last_row(), Some(20));
+/// Sends the first chunks that the store lacks, and returns how many it lacked.
+fn send(
+    snapshot: &Snapshot,
+    to: &SnapshotStore,
+    chunks_max: usize,
+) -> (usize, Result<Arc<Snapshot>, SnapshotError>) {
+    let needed = snapshot.chunks_not_in(&to.held_chunks(1).unwrap());
+    let inbox = to.inbox(1, &snapshot.signed().encode(), verify).unwrap();
+    for number in needed.iter().take(chunks_max) {
+        inbox.accept(*number, &snapshot.chunk(*number).unwrap()).unwrap();
     }
+    (needed.len(), inbox.finish(0))
+}
+
+#[test]
+fn chunks_that_the_receiver_holds_need_not_be_sent() {
+    let (from, to) = (Node::filled(1, 1, 10), Node::new(1, 2));
+    let held = transfer(&from.build(), &to);
+    from.apply(11, 20);
+    let new = from.build();
+    let (sent, received) = send(&new, &to.snapshots, usize::MAX);
+    let shared = held.manifest().sst_files().len() as u64;
+    assert!(shared > 0 && sent as u64 + shared <= new.manifest().chunks(), "{sent}");
+    to.state.install(&received.unwrap(), verify).unwrap();
+    assert_eq!((to.last_row(), to.snapshots.inboxes().unwrap()), (Some(20), vec![]));
+}
+
+#[test]
+fn transfer_of_one_chunk_between_restarts_ends() {
+    let (from, to) = (Node::filled(1, 1, 10), Node::new(1, 2));
+    let built = from.build();
+    for left in (1..=built.chunks_not_in(&[]).len()).rev() {
+        let (lacked, received) = send(&built, &to.reopened(), 1);
+        assert_eq!((lacked, received.is_ok()), (left, left == 1));
+    }
+    to.reopened().latest().unwrap().verify().unwrap();
+}
+
+#[test]
+fn chunks_that_a_power_cut_damaged_are_sent_again() {
+    let (from, to) = (Node::filled(1, 1, 10), Node::new(1, 2));
+    let built = from.build();
+    assert!(send(&built, &to.snapshots, 2).1.is_err());
+    for chunk in fs::read_dir(to.snapshots.root().join("inbox-1")).unwrap() {
+        fs::write(chunk.unwrap().path(), b"").unwrap();
+    }
+    let refused = send(&built, &to.snapshots, usize::MAX).1.err();
+    assert!(matches!(refused, Some(SnapshotError::Incomplete { missing: 2 })), "{refused:?}");
+    let (lacked, received) = send(&built, &to.snapshots, usize::MAX);
+    assert_eq!((lacked, received.unwrap().verify().is_ok()), (2, true));
+}
+
+#[test]
+fn inbox_holds_only_chunks_of_one_signed_snapshot() {
+    let (nodes, to) = ([Node::filled(1, 1, 10), Node::filled(1, 3, 20)], Node::new(1, 2));
+    let [one, other] = nodes.each_ref().map(Node::build);
+    assert!(to.snapshots.inbox(1, &one.signed().encode(), reject_signature).is_err());
+    assert!(send(&one, &to.snapshots, 2).1.is_err());
+    let inbox = to.snapshots.inbox(1, &other.signed().encode(), verify).unwrap();
+    assert!(inbox.accept(0, b"forged").is_err() && inbox.accept(u64::MAX, b"").is_err());
+    let held = to.snapshots.held_chunks(1).unwrap();
+    let is_needed = |digest: &[u8]| other.manifest().digests().any(|needed| needed == digest);
+    assert!(held.len() < 64 && held.chunks(32).all(is_needed));
 }
 
 #[test]

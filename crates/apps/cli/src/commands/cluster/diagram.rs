@@ -133,6 +133,9 @@ fn condition(node: &Node) -> (String, Paint) {
         Some(behind) => (format!("{behind} entries behind"), Paint::Warning),
         None => (up_to_date.to_owned(), Paint::Plain),
     };
+    if let Some(percent) = node.snapshot_percent.filter(|_| node.is_up() == Some(true)) {
+        return (format!("receiving a snapshot: {percent}%"), Paint::Warning);
+    }
     match (&node.own, node.reachable) {
         (Some(own), _) if own.needs_migration => ("needs migration".to_owned(), Paint::Warning),
         (Some(own), _) if own.disk_unconfirmed => ("disk not confirmed".to_owned(), Paint::Warning),
@@ -241,6 +244,7 @@ pub(super) mod tests {
             reachable: Some(own.is_some() || role == "WITNESS"),
             entries_behind: own.map(|(_, applied)| 42 - applied),
             slow: false,
+            snapshot_percent: None,
             own: own.map(|(sealed, applied_index)| NodeReport {
                 address: String::new(),
                 sealed,

@@ -103,6 +103,9 @@ pub(super) struct Node {
     /// Whether the leader finds that its disk or link delays entries; absent if not.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(super) slow: bool,
+    /// The progress of the snapshot that the leader is sending it; absent without one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) snapshot_percent: Option<u32>,
     /// The node's own report; absent for a witness and for an unreachable node.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) own: Option<NodeReport>,
@@ -256,6 +259,7 @@ impl Node {
             reachable,
             entries_behind: at.map(|index| seen.committed_index.saturating_sub(index)),
             slow: member.slow,
+            snapshot_percent: member.snapshot_percent,
             own,
         };
         (place, node)

@@ -59,6 +59,7 @@ impl Handle<op::Diagnose> for Cluster {
             expiring_credentials_omitted,
             token_record_usage: expiring.token_records,
             job_problems: machine.job_problems,
+            erasure_waits_for_node_id: machine.erasure_waits_for.unwrap_or(0),
             operator_key_files: machine.operator_key_files,
             dependencies,
             backup_on_host: self

@@ -190,6 +190,7 @@ fn member(
         reachable: node.id == own || health.is_some_and(|health| health.reachable),
         matched_index: health.and_then(|health| health.matched_index).unwrap_or(0),
         slow: health.is_some_and(|health| health.is_slow),
+        snapshot_percent: health.and_then(|health| health.snapshot_percent),
         revision: node.revision.get(),
     }
 }

@@ -172,6 +172,7 @@ impl ClusterControl for FakeCluster {
         let ms = Duration::from_millis;
         Diagnosis {
             job_problems: Vec::new(),
+            erasure_waits_for: None,
             operator_key_files: Vec::new(),
             mounts: Vec::new(),
             unix_ms: START_MS,

@@ -148,6 +148,7 @@ fn member(zone: &str, node: &Seen, response: Option<&v1::DiagnoseResponse>) -> N
         is_voter: node.standing == "VOTER",
         is_up: if response.is_some() { Some(true) } else { node.is_up() },
         behind: node.entries_behind,
+        snapshot_percent: node.snapshot_percent,
         own: response.map(|response| own(response, zone)),
     }
 }
@@ -176,6 +177,7 @@ fn own(response: &v1::DiagnoseResponse, zone: &str) -> NodeReport {
         deletions_held: response.deletion_hold.as_ref().map(|hold| hold.cause.clone()),
         secret_keys_due: response.secret_keys_due.clone(),
         job_problems: response.job_problems.clone(),
+        erasure_waits_for: Some(response.erasure_waits_for_node_id).filter(|node| *node != 0),
         external_problems: response.external_problems.clone(),
         rotation_problems: response.rotation_problems.clone(),
         instance_warnings: response.instance_warnings.clone(),
