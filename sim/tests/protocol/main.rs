@@ -99,7 +99,7 @@ fn main() -> ExitCode {
                 first(hung_disks::SEEDS.start, 4, 96),
                 first(predictions::SEEDS.start, 4, 240),
                 first(slow_disks::SEEDS.start, 6, 240),
-                first(pauses::SEEDS.start, 20, 200),
+                first(pauses::SEEDS.start, 22, 220),
             ];
             if SIMULATION.has_default_seeds()
                 && scenarios.into_iter().any(|seeds| SIMULATION.run(seeds) != ExitCode::SUCCESS)

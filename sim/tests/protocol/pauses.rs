@@ -6,7 +6,9 @@ use std::time::Duration;
 
 use rand::RngExt;
 use tokio::sync::oneshot::error::TryRecvError;
+use twinkeep_core::leadership::Leadership;
 use twinkeep_core::replication::Durability;
+use twinkeep_state::command::Command;
 use twinkeep_testkit::records::create_key;
 
 use crate::invariants::Violation;
@@ -31,9 +33,10 @@ pub(crate) fn run(scenario: &mut Scenario<'_>, seed: u64) -> Result<(), Violatio
     }
     let before = Duration::from_millis(scenario.world.random.random_range(500..1_500));
     write_for(scenario, before)?;
-    match seed / 2 % 10 {
+    match (seed - SEEDS.start) / 2 % 11 {
         0 => check_steady(scenario, 400)?,
         1 => check_steady(scenario, 700)?,
+        10 => check_drain(scenario)?,
         kind => check_pause(scenario, kind)?,
     }
     let world = &mut *scenario.world;
@@ -54,6 +57,26 @@ fn check_steady(scenario: &mut Scenario<'_>, sync_ms: u64) -> Result<(), Violati
         (_, all) => {
             Err(format!("with syncs of {sync_ms} ms, {weaker} of {all} writes lack a copy"))
         }
+    }
+}
+
+/// With equally slow disks, leadership leaves a drained zone in one election.
+fn check_drain(scenario: &mut Scenario<'_>) -> Result<(), Violation> {
+    let world = &mut *scenario.world;
+    let sync_ms = world.random.random_range(300..1_000);
+    world.nodes().into_iter().for_each(|node| world.set_sync_time(node, SyncTime::Fixed(sync_ms)));
+    write_for(scenario, ADAPTED_AFTER)?;
+    let world = &*scenario.world;
+    let before = world.status(1);
+    let (to, expected) = Leadership::read(&world.running[&1].state.latest()).expect("it is stored");
+    let to = Leadership { drained: Some("zone-a".parse().expect("it is a name")), ..to };
+    drop(world.propose(1, vec![Command::SetLeadership { to, expected }], WRITE_TIMEOUT));
+    write_for(scenario, 3 * ADAPTED_AFTER)?;
+    let after = scenario.world.status(1);
+    let has_moved = after.leader.is_some_and(|node| scenario.world.data_of("b").contains(&node));
+    match (before.leader, after.term - before.term) {
+        (Some(1), 1) if has_moved => Ok(()),
+        _ => Err(format!("with syncs of {sync_ms} ms, a drain led from {before:?} to {after:?}")),
     }
 }
 

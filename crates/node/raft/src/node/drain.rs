@@ -4,11 +4,13 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use openraft::metrics::RaftMetrics;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::Shared;
 use super::visibility::Stored;
 use crate::observe::observe;
+use crate::types::TypeConfig;
 use crate::zones::successor;
 
 /// Longest wait for the successor to apply the entries that it holds.
@@ -119,6 +121,18 @@ impl Shared {
     /// Asks a node to take over, once that cannot cut a sync lease short.
     pub(super) async fn start_transfer(&self, successor: u64) {
         let term = self.end_sync_leases().await;
+        let Some(leader) = self.leading() else { return };
+        // openraft stops its heartbeats for a transfer, and gives the successor too little time for
+        // a slow sync. So the log must be on that disk first.
+        let _no_proposals = leader.handover.write().await;
+        let limit = self.config.timing.exchange + 3 * leader.progress.lock().pace;
+        let is_stored = |metrics: &RaftMetrics<TypeConfig>| {
+            let Some(matches) = &metrics.replication else { return true };
+            let matched = matches.get(&successor).copied().flatten().map(|id| id.index);
+            matched >= metrics.last_log_index || self.boot.ledger.is_halted(&metrics.vote)
+        };
+        // After a timeout, the transfer may still succeed.
+        let _ = self.raft.wait(Some(limit)).metrics(is_stored, "the successor has the log").await;
         if term.is_some() && term == self.led_term() {
             // An error means that Raft has stopped, so this node no longer leads.
             let _ = self.raft.trigger().transfer_leader(successor).await;

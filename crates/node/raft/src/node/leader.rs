@@ -23,6 +23,8 @@ pub(super) struct Leader {
     pub(super) freshness_leases: Granted,
     /// The successor that was prepared for a transfer.
     pub(super) successor: Mutex<Option<u64>>,
+    /// Locked for writing while proposals are refused, because a transfer is about to begin.
+    pub(super) handover: tokio::sync::RwLock<()>,
 }
 
 impl Shared {
@@ -82,6 +84,7 @@ impl Shared {
             sync_leases,
             freshness_leases: Granted::default(),
             successor: Mutex::default(),
+            handover: Default::default(),
         }
     }
 }

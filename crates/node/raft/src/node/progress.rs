@@ -100,6 +100,7 @@ impl Shared {
             let voter = |node: u64| VoterSample {
                 matched: matched.get(&node).copied().flatten().map(|id| id.index),
                 silent_for: heard.get(&node).copied().flatten().map(|at| at.elapsed()),
+                has_slow_disk: peer_infos.get(&node).is_some_and(|of| of.health.disk == Disk::Slow),
                 gets_snapshot: self
                     .links
                     .sending(node)

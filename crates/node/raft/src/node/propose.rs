@@ -156,7 +156,8 @@ impl Shared {
     ) -> Result<Written, ProposeFailure> {
         let mut resigned = self.links.resignation.subscribe();
         // openraft's core may be blocked on the disk, so only a leader asks it.
-        if self.role == NodeRole::Witness || self.draining() || !self.leads() {
+        let hands_over = self.leading().is_some_and(|leader| leader.handover.try_read().is_err());
+        if self.role == NodeRole::Witness || self.draining() || hands_over || !self.leads() {
             return Err(ProposeFailure::NotLeader(
                 self.leader().filter(|l| *l != self.me.node.get()),
             ));

@@ -19,6 +19,8 @@ const BEHIND_MAX: Duration = Duration::from_secs(1);
 /// How long a node that was further behind must keep up to count as keeping up. Otherwise a slow
 /// disk would seem fine whenever writes pause.
 const LAG_MEMORY: Duration = Duration::from_secs(3);
+/// How long one late entry extends the wait for a voter that does not report a slow disk.
+const LATENESS_MEMORY: Duration = Duration::from_secs(10);
 /// Outstanding bytes that extend the limit by one second.
 const BYTES_PER_SECOND: u32 = 1 << 20;
 /// How much longer than the limit an entry may stay uncommitted.
@@ -102,6 +104,8 @@ pub(crate) struct VoterSample {
     pub(crate) silent_for: Option<Duration>,
     /// Whether it is receiving or installing a snapshot.
     pub(crate) gets_snapshot: bool,
+    /// Whether it reports that its syncs are steadily slow.
+    pub(crate) has_slow_disk: bool,
 }
 
 /// The leader's judgment of a voter, or of its own disk.
@@ -114,6 +118,8 @@ pub(crate) struct Assessment {
     matched: Option<u64>,
     /// How long after their commit it stored the latest entries.
     lag: Duration,
+    /// When an entry last took that long.
+    lagged_most_at: Duration,
     /// Since when it responds. Older entries were not late through its own fault.
     responds_since: Duration,
     /// When it was last [`BEHIND_MAX`] behind while it responded.
@@ -154,7 +160,7 @@ pub(crate) struct ProgressMonitor {
     /// The commit index at the last poll.
     committed: Option<u64>,
     /// How long the slowest of the recent commits took.
-    pace: Duration,
+    pub(crate) pace: Duration,
     /// The first commit index that included an entry of this leader.
     first_commit: Option<u64>,
     /// The applied index, and since when it has not advanced although it could.
@@ -217,7 +223,7 @@ impl ProgressMonitor {
         for (node, voter) in &sample.voters {
             let mut assessment = self.voters.get(node).copied().unwrap_or_default();
             self.assess(&mut assessment, voter, gap);
-            self.bound_wait(&mut assessment, voter.matched, sample.slack);
+            self.bound_wait(&mut assessment, voter, sample.slack);
             self.voters.insert(*node, assessment);
         }
         let is_late = self.appends.age_after(sample.synced, self.clock) >= self.late_after();
@@ -250,12 +256,19 @@ impl ProgressMonitor {
     }
 
     /// Gives a surprise the stall timeout, and a voter that is steadily slow the time that it needs.
-    fn bound_wait(&self, of: &mut Assessment, matched: Option<u64>, slack: Duration) {
+    fn bound_wait(&self, of: &mut Assessment, voter: &VoterSample, slack: Duration) {
+        let matched = voter.matched;
         let before = std::mem::replace(&mut of.matched, matched);
         if before.is_some() && matched > before {
             let took = self.commits.age_after(before, self.clock);
             let was_an_outage = took >= self.limit(before);
             of.lag = if was_an_outage { Duration::ZERO } else { took.max(of.lag * 3 / 4) };
+            if took >= of.lag {
+                of.lagged_most_at = self.clock;
+            }
+        }
+        if !voter.has_slow_disk && self.clock - of.lagged_most_at >= LATENESS_MEMORY {
+            of.lag = Duration::ZERO;
         }
         let usual = 3 * self.pace.max(of.lag);
         of.wait_left = Some(self.time_left(matched, self.stall_timeout.max(usual) + slack));
@@ -264,7 +277,7 @@ impl ProgressMonitor {
     /// Returns for how much longer a node may lack the committed entries after `held`, if a small
     /// entry may take `patience`.
     fn time_left(&self, held: Option<u64>, patience: Duration) -> Duration {
-        let patience = self.limit(held).min(patience + self.transfer_time(held));
+        let patience = self.limit(held).min(patience.max(self.transfer_time(held)));
         patience.saturating_sub(self.commits.age_after(held, self.clock))
     }
 

@@ -30,7 +30,7 @@ impl Leader {
     fn poll(&mut self, fault: impl Fn(&Sample, &mut Sample)) -> Option<Stall> {
         self.now += TICK;
         let index = Some(self.sample.appended.unwrap_or(100) + 1);
-        let voter = VoterSample { matched: index, silent_for: Some(TICK), gets_snapshot: false };
+        let voter = VoterSample { matched: index, silent_for: Some(TICK), ..Default::default() };
         let mut next = Sample {
             has_quorum: true,
             slack: Duration::ZERO,
@@ -222,6 +222,24 @@ fn steadily_slow_voter_is_waited_for_again() {
             leader.poll(zone_is_behind_by(ms));
             assert!(leader.waits_for_zone(), "{ms} ms");
         }
+    }
+}
+
+#[test]
+fn idle_leader_forgets_one_delay_but_not_a_slow_disk() {
+    for has_slow_disk in [false, true] {
+        let mut leader = Leader::new();
+        leader.run(32 * TICK, zone_is_stuck);
+        leader.poll(|_, _| {});
+        leader.run(LATENESS_MEMORY, |before, next| {
+            *next = before.clone();
+            zone(next).has_slow_disk = has_slow_disk;
+        });
+        leader.run(20 * TICK, |before, next| {
+            zone_is_stuck(before, next);
+            zone(next).has_slow_disk = has_slow_disk;
+        });
+        assert_eq!(leader.waits_for_zone(), has_slow_disk);
     }
 }
 
