@@ -624,6 +624,26 @@ async fn slow_logout_and_hsm_disconnect_outlast_a_lost_node() -> anyhow::Result<
     Ok(())
 }
 
+/// Both said that keys can be used, and `doctor` counted the lost witness as a voter that is up.
+#[tokio::test(flavor = "multi_thread")]
+async fn status_and_doctor_report_the_end_of_the_grace_period() -> anyhow::Result<()> {
+    let cluster = Cluster::small().await?;
+    let admin = format!("twinkeep --as admin --endpoint {}", cluster.node("b1")?.client_address);
+    cluster.succeeds(&format!("{admin} instance set-grace main --grace 3s"))?;
+    cluster.kill([cluster.node("a1")?, cluster.node("w")?])?;
+    let says = |command: &str, parts: &[&str]| {
+        eventually(|| {
+            let said = cluster.shell(&format!("{admin} {command}"))?.out;
+            ensure!(parts.iter().all(|part| said.contains(part)), "{said}");
+            Ok(())
+        })
+    };
+    says("cluster status --output json", &[r#""keys_usable": false"#])?;
+    says("doctor", &["1 of 3 voters are up", "; no key can be used", "recover keep-serving"])?;
+    cluster.succeeds("twinkeep recover keep-serving --socket b1/data/admin.sock --for 1h --yes")?;
+    says("cluster status --output json", &[r#""keys_usable": true"#])
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn removed_node_is_not_kept_serving() -> anyhow::Result<()> {
     let mut cluster = Cluster::small().await?;

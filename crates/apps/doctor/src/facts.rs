@@ -115,6 +115,8 @@ pub struct NodeReport {
     pub is_fresh: bool,
     /// The seconds left of an operator's override for a lost quorum; 0 without one.
     pub keep_serving_s: u32,
+    /// Whether it has been stale for longer than every grace period.
+    pub grace_ended: bool,
     /// Whether it votes and acknowledges: it has met whom it has to since it started.
     pub takes_part: bool,
     /// The software version.
@@ -272,7 +274,7 @@ impl Facts {
     pub(super) fn completes_calls(&self, node: &Node) -> bool {
         node.serves()
             && !self.needs_migration(node)
-            && node.own.as_ref().is_some_and(|own| own.audit_problem.is_empty())
+            && node.own.as_ref().is_some_and(|own| own.audit_problem.is_empty() && !own.grace_ended)
             && self.survey.disks.get(&node.id) != Some(&Disk::Hung)
     }
 

@@ -37,6 +37,7 @@ fn own() -> NodeReport {
         is_disk_confirmed: true,
         is_fresh: true,
         keep_serving_s: 0,
+        grace_ended: false,
         takes_part: true,
         version: "1.0.0".to_owned(),
         cluster_version_max: 2,

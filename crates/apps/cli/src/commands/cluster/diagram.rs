@@ -149,6 +149,7 @@ fn condition(node: &Node) -> (String, Paint) {
         (Some(own), _) if own.sealed => {
             ("sealed: see `twinkeep unseal`".to_owned(), Paint::Warning)
         }
+        (Some(own), _) if own.grace_ended => ("too stale to use keys".to_owned(), Paint::Bad),
         (Some(_), _) => lag("up to date"),
         (None, Some(true)) if node.is_witness() => lag("votes"),
         (None, Some(true)) => ("reachable by peers only".to_owned(), Paint::Warning),
@@ -254,6 +255,7 @@ pub(super) mod tests {
                 needs_migration: false,
                 audit_blocked: false,
                 keep_serving_s: None,
+                grace_ended: false,
                 applied_index,
                 software_version: "1.0.0".to_owned(),
                 zone_complete_until: None,

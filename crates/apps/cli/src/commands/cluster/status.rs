@@ -130,6 +130,9 @@ pub(super) struct NodeReport {
     /// The seconds left of an operator's override for a lost quorum; absent without one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) keep_serving_s: Option<u32>,
+    /// Whether it has been stale for longer than every grace period; absent if not.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(super) grace_ended: bool,
     pub(super) applied_index: u64,
     pub(super) software_version: String,
     /// Until when the node's zone is known to hold every acknowledged change; absent if it does not
@@ -242,6 +245,8 @@ impl Node {
         let reachable = match heard(member, seen) {
             Some(false) if !is_alive => Some(false),
             _ if survey.running.contains(&member.node_id) => Some(true),
+            // Without a leader, the data nodes' probes are the only evidence.
+            None if seen.leader_node_id == 0 && !survey.stale.is_empty() => Some(false),
             heard => heard,
         };
         let at = match &own {
@@ -283,7 +288,7 @@ impl Node {
 
 impl NodeReport {
     pub(super) fn uses_keys(&self) -> bool {
-        !self.sealed && !self.disk_unconfirmed && !self.needs_migration
+        !self.sealed && !self.disk_unconfirmed && !self.needs_migration && !self.grace_ended
     }
 
     fn of(address: String, status: v1::GetStatusResponse) -> Self {
@@ -298,6 +303,7 @@ impl NodeReport {
             keep_serving_s: (status.observations.as_ref())
                 .map(|observed| observed.keep_serving_s)
                 .filter(|seconds| *seconds > 0),
+            grace_ended: status.observations.as_ref().is_some_and(|observed| observed.grace_ended),
             audit_blocked: status.observations.is_some_and(|observed| observed.audit_blocked),
             applied_index: status.applied_index,
             software_version: status.software_version,

@@ -1,10 +1,12 @@
 //! GetStatus.
 
 use twinkeep_core::clock::now_ms;
+use twinkeep_core::grace;
 use twinkeep_core::health::{Disk, LinkFault, Report, View};
 use twinkeep_core::record::{ClusterRecord, NodeRecord, Record as _, RecoveryRecord};
 use twinkeep_core::topology::is_single_zone;
 use twinkeep_pipeline::error::CallError;
+use twinkeep_pipeline::ports::Freshness;
 use twinkeep_pipeline::{AdmittedCall, Handle, operation as op};
 use twinkeep_proto::v1;
 
@@ -25,6 +27,12 @@ impl Handle<op::GetStatus> for Cluster {
         let record = ClusterRecord::load(&*view, &())?;
         let record = record.ok_or_else(|| CallError::Missing("the cluster record".to_owned()))?;
         let node = self.cluster.status();
+        let keep_serving_s = keep_serving_s(control);
+        let is_in_grace = match control.freshness() {
+            Freshness::Stale { age: Some(age) } => grace::any_is_running(&*view, age)?,
+            Freshness::Stale { age: None } => false,
+            Freshness::Fresh => true,
+        };
         Ok(v1::GetStatusResponse {
             cluster_id: record.id.to_string(),
             incarnation: record.incarnation.get(),
@@ -52,7 +60,8 @@ impl Handle<op::GetStatus> for Cluster {
             backup_disabled: self.backups()?.is_disabled(),
             single_zone: is_single_zone(&NodeRecord::all(&*view)?, record.incarnation),
             observations: Some(v1::Observations {
-                keep_serving_s: keep_serving_s(control),
+                keep_serving_s,
+                grace_ended: !is_in_grace && keep_serving_s == 0,
                 ..observations(&node.health, self.audit.status().outage.is_some())
             }),
             state_index: 0,
@@ -85,7 +94,7 @@ fn observations(view: &View, audit_blocked: bool) -> v1::Observations {
         commit_stalled: view.is_commit_stalled,
         probes: view.reports.iter().map(results).collect(),
         audit_blocked,
-        keep_serving_s: 0,
+        ..Default::default()
     }
 }
 

@@ -149,7 +149,10 @@ fn member(zone: &str, node: &Seen, response: Option<&v1::DiagnoseResponse>) -> N
         is_up: if response.is_some() { Some(true) } else { node.is_up() },
         behind: node.entries_behind,
         snapshot_percent: node.snapshot_percent,
-        own: response.map(|response| own(response, zone)),
+        own: response.map(|response| NodeReport {
+            grace_ended: node.own.as_ref().is_some_and(|own| own.grace_ended),
+            ..own(response, zone)
+        }),
     }
 }
 
@@ -169,6 +172,7 @@ fn own(response: &v1::DiagnoseResponse, zone: &str) -> NodeReport {
         is_disk_confirmed: !response.disk_unconfirmed,
         is_fresh: response.state_fresh,
         keep_serving_s: response.keep_serving_s,
+        grace_ended: false,
         takes_part: response.takes_part,
         version: response.software_version.clone(),
         cluster_version_max: response.cluster_version_max,
