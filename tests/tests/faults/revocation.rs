@@ -628,12 +628,11 @@ async fn slow_logout_and_hsm_disconnect_outlast_a_lost_node() -> anyhow::Result<
 #[tokio::test(flavor = "multi_thread")]
 async fn status_and_doctor_report_the_end_of_the_grace_period() -> anyhow::Result<()> {
     let cluster = Cluster::small().await?;
-    let admin = format!("twinkeep --as admin --endpoint {}", cluster.node("b1")?.client_address);
-    cluster.succeeds(&format!("{admin} instance set-grace main --grace 3s"))?;
+    cluster.succeeds("twinkeep --as admin instance set-grace main --grace 3s")?;
     cluster.kill([cluster.node("a1")?, cluster.node("w")?])?;
     let says = |command: &str, parts: &[&str]| {
         eventually(|| {
-            let said = cluster.shell(&format!("{admin} {command}"))?.out;
+            let said = cluster.shell(&format!("twinkeep --as admin {command}"))?.out;
             ensure!(parts.iter().all(|part| said.contains(part)), "{said}");
             Ok(())
         })

@@ -157,9 +157,14 @@ async fn survive_silence_of(
         ..v1::EncryptRequest::default()
     };
     let sealed = app.encrypt(encrypt).await.context("the new key cannot be used")?;
-    let replication = cluster.status().await?.replication.context("there is no mode")?;
-    ensure!(replication.mode() == ReplicationMode::Degraded, "{replication:?}");
-    ensure!(replication.zone == silent, "{replication:?}");
+    // Writes stop waiting for the zone before the mode changes.
+    until(async || {
+        let replication = cluster.status().await?.replication.context("there is no mode")?;
+        ensure!(replication.mode() == ReplicationMode::Degraded, "{replication:?}");
+        ensure!(replication.zone == silent, "{replication:?}");
+        Ok(())
+    })
+    .await?;
 
     cluster.signal(silent, Signal::CONT)?;
     cluster.until_mode(ReplicationMode::Sync).await?;
