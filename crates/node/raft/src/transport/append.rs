@@ -21,6 +21,7 @@ use super::backpressure::InFlight;
 use super::boot_checks::StartsGeneration;
 use super::{server::PeerServer, wire};
 use crate::observe::observe;
+use crate::timing::HEARTBEAT;
 use crate::types::{Payload, TypeConfig, Vote};
 
 /// Pause before a response that accepts no entries.
@@ -125,7 +126,20 @@ impl PeerServer {
             return self.response(&Err(AppendError::HigherVote(greater)), starts_generation);
         }
         pause_if_no_progress(is_truncated, &request).await;
-        let response = match self.shared.raft.append_entries(request).await {
+        // A new leader's first heartbeat can be queued behind the response to its first entry, which
+        // waits for a sync. A repetition is not.
+        let repetition = request.entries.is_empty().then(|| request.clone());
+        let repeated = async {
+            let Some(request) = repetition else { return std::future::pending().await };
+            sleep(HEARTBEAT).await;
+            self.shared.raft.append_entries(request).await
+        };
+        let response = tokio::select! {
+            biased;
+            response = self.shared.raft.append_entries(request) => response,
+            response = repeated => response,
+        };
+        let response = match response {
             Ok(response) => response,
             Err(RaftError::Fatal(fatal)) => return Err(stopped(&fatal)),
             Err(RaftError::APIError(never)) => match never {},
