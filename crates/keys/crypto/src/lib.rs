@@ -57,5 +57,6 @@ pub use backend::{
 pub use data_key::{DataKey, generate_data_key};
 
 pub use software::ecdh::Peer;
+pub use software::fair_queue::FairQueue;
 pub use software::self_test::{Primitive, SelfTestFailed, self_test};
 pub use software::{SoftwareBackend, transit};

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 /// Jobs of callers.
 #[derive(Debug)]
-pub(super) struct FairQueue<J> {
+pub struct FairQueue<J> {
     callers: HashMap<u64, CallerQueue<J>>,
     /// How far the caller that was served last had come: the present for who comes anew.
     present: Duration,
@@ -41,17 +41,22 @@ impl<J> Default for FairQueue<J> {
 
 impl<J> FairQueue<J> {
     /// Returns how many jobs wait.
-    pub(super) fn waiting(&self) -> usize {
+    pub fn waiting(&self) -> usize {
         self.waiting
     }
 
     /// Returns how many jobs of a caller wait.
-    pub(super) fn waiting_of(&self, caller: u64) -> usize {
+    pub fn waiting_of(&self, caller: u64) -> usize {
         self.callers.get(&caller).map_or(0, |line| line.jobs.len())
     }
 
+    /// Returns the job of a caller that has waited longest.
+    pub fn oldest_of(&self, caller: u64) -> Option<&J> {
+        self.callers.get(&caller)?.jobs.front()
+    }
+
     /// Queues a job.
-    pub(super) fn push(&mut self, caller: u64, job: J) {
+    pub fn push(&mut self, caller: u64, job: J) {
         let clock = self.present;
         let anew = || CallerQueue { clock, jobs: VecDeque::new(), running: 0 };
         self.callers.entry(caller).or_insert_with(anew).jobs.push_back(job);
@@ -59,7 +64,7 @@ impl<J> FairQueue<J> {
     }
 
     /// Takes the next job, with its caller. To be followed by [`Self::done`].
-    pub(super) fn pop(&mut self) -> Option<(u64, J)> {
+    pub fn pop(&mut self) -> Option<(u64, J)> {
         // Callers with work in the queue are few: the queue is bounded.
         let ready = self.callers.iter_mut().filter(|(_, line)| !line.jobs.is_empty());
         let (caller, line) =
@@ -76,7 +81,7 @@ impl<J> FairQueue<J> {
     }
 
     /// Charges a caller for a job that has ended.
-    pub(super) fn done(&mut self, caller: u64, took: Duration) {
+    pub fn done(&mut self, caller: u64, took: Duration) {
         let Some(line) = self.callers.get_mut(&caller) else { return };
         line.clock += took;
         line.running -= 1;
@@ -86,7 +91,7 @@ impl<J> FairQueue<J> {
     }
 
     /// Takes all jobs out.
-    pub(super) fn drain(&mut self) -> Vec<J> {
+    pub fn drain(&mut self) -> Vec<J> {
         self.waiting = 0;
         self.callers.drain().flat_map(|(_, line)| line.jobs).collect()
     }

@@ -29,7 +29,7 @@ mod asymmetric;
 mod ec;
 pub(crate) mod ecdh;
 mod ed25519;
-mod fair_queue;
+pub(crate) mod fair_queue;
 mod gcm;
 mod key;
 mod ml_dsa;

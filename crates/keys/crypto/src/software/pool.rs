@@ -5,7 +5,8 @@
 //! lower priority than I/O threads ([`NICENESS`], [`time_slice`]) and yield between operations, but
 //! are never starved. Callers share them by time ([`FairQueue`]), so one caller's flood delays
 //! another's single signature by at most the running job. A job whose deadline has passed, or whose
-//! caller has gone, is never started.
+//! caller has gone, is never started. A job that would spend most of its time queued is refused
+//! at once, so that its caller can go to another node.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::{Arc, OnceLock};
@@ -46,7 +47,8 @@ struct Shared {
 
 #[derive(Default)]
 struct Queue {
-    jobs: FairQueue<Job>,
+    /// Each with the time at which it was queued.
+    jobs: FairQueue<(Instant, Job)>,
     closed: bool,
 }
 
@@ -98,10 +100,15 @@ impl Pool {
     fn enqueue(&self, call: Call, job: Job) -> Result<(), Error> {
         let mut queue = self.shared.queue.lock();
         let (waiting, own) = (queue.jobs.waiting(), queue.jobs.waiting_of(call.caller()));
-        if waiting >= WAITING_MAX || own >= WAITING_OF_ONE_MAX {
+        // The wait of the caller's oldest job estimates that of the new one.
+        let now = Instant::now();
+        let time_left = call.deadline().saturating_duration_since(now);
+        let oldest = queue.jobs.oldest_of(call.caller());
+        let is_late = oldest.is_some_and(|(queued, _)| now - *queued > time_left / 2);
+        if waiting >= WAITING_MAX || own >= WAITING_OF_ONE_MAX || is_late {
             return Err(Error::Unavailable(Unavailable::Busy { waiting }));
         }
-        queue.jobs.push(call.caller(), job);
+        queue.jobs.push(call.caller(), (now, job));
         drop(queue);
         self.started.get_or_init(|| self.start());
         self.shared.work.notify_one();
@@ -142,8 +149,8 @@ impl Shared {
             if queue.closed {
                 return None;
             }
-            if let Some(next) = queue.jobs.pop() {
-                return Some(next);
+            if let Some((caller, (_, job))) = queue.jobs.pop() {
+                return Some((caller, job));
             }
             self.work.wait(&mut queue);
         }
@@ -258,6 +265,19 @@ mod tests {
             refused,
             Err(Error::Unavailable(Unavailable::Busy { waiting: WAITING_MAX }))
         ));
+    }
+
+    #[tokio::test]
+    async fn work_that_would_wait_for_most_of_its_time_is_refused_at_once() {
+        let pool = Pool::with_workers(0);
+        let mut first = Box::pin(pool.run(later().of(1), || Ok(())));
+        assert!(futures::poll!(&mut first).is_pending());
+        thread::sleep(Duration::from_millis(30));
+        let refused = pool.run(soon().of(1), || Ok(())).await;
+        assert!(matches!(refused, Err(Error::Unavailable(Unavailable::Busy { waiting: 1 }))));
+        for call in [later().of(1), soon().of(2)] {
+            assert!(pool.enqueue(call, Box::new(|| ())).is_ok());
+        }
     }
 
     #[tokio::test]
