@@ -11,6 +11,8 @@ use twinkeep_tests::Cluster;
 
 /// The niceness of the worker threads.
 const NICENESS: i32 = 15;
+/// The niceness of the threads that run lists.
+const SCAN_NICENESS: i32 = 10;
 
 /// A thread's scheduling parameters, from /proc.
 #[derive(Debug, Clone, Copy, PartialEq)]
@@ -54,6 +56,8 @@ async fn heartbeat_and_log_threads_preempt_callers_and_workers_yield() -> anyhow
     let slice = callers.slice.map(|_| time_slice::OPERATIONS);
     let expected = Thread { niceness: (callers.niceness + NICENESS).min(19), slice };
     assert_eq!(threads.get("crypto-0"), Some(&expected), "crypto-0 of {threads:?}");
+    let expected = Thread { niceness: (callers.niceness + SCAN_NICENESS).min(19), slice };
+    assert_eq!(threads.get("scans-0"), Some(&expected), "scans-0 of {threads:?}");
     Ok(())
 }
 

@@ -13,7 +13,7 @@ use http::header::{AUTHORIZATION, CONTENT_TYPE};
 use http::request::Parts;
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
 use twinkeep_api::{EncodedRpc, Operations, Rpc};
-use twinkeep_pipeline::Peer;
+use twinkeep_pipeline::{Peer, may_scan};
 use twinkeep_proto::metadata;
 use twinkeep_proto::v1::{self, ErrorReason, method};
 
@@ -57,7 +57,7 @@ pub(crate) struct Route {
     rpc: EncodedRpc,
     start_typed: Option<StartTyped>,
     /// Of the request and the response, from the first call on.
-    schemas: OnceLock<[Schema; 2]>,
+    schemas: OnceLock<Arc<[Schema; 2]>>,
 }
 
 impl Route {
@@ -68,13 +68,14 @@ impl Route {
 
     pub(crate) async fn call(
         &self,
-        operations: &Operations,
+        operations: &Arc<Operations>,
         request: Request,
     ) -> Result<Response, Error> {
-        let schemas @ [input, output] = self.schemas.get_or_init(|| {
+        let schemas = self.schemas.get_or_init(|| {
             let descriptor = json::descriptor(self.rpc.method);
-            [descriptor.input(), descriptor.output()].map(Schema::of)
+            Arc::new([descriptor.input(), descriptor.output()].map(Schema::of))
         });
+        let [input, output] = &**schemas;
         let (mut head, body) = request.into_parts();
         check_repeated_headers(&head.headers, &["authorization", "content-type", TIMEOUT_HEADER])
             .map_err(invalid)?;
@@ -115,15 +116,34 @@ impl Route {
             // The call will be refused and audited. A stranger's body gets no memory.
             Vec::new()
         };
-        let outcome = client(operations, peer, &head)?
-            .call_encoded(&self.rpc, wiped(message))
-            .await
-            .map_err(|_| invalid("the request cannot be decoded".to_owned()))?;
-        if outcome.is_ok() && self.rpc.method == method::LOGIN {
-            crate::http::set_authenticated(&head.extensions);
+        let (rpc, message) = (self.rpc, wiped(message));
+        if !may_scan(rpc.method) {
+            return call_encoded(operations, peer, &head, &rpc, message, output).await;
         }
-        respond(outcome.map(|(id, response)| (id, json::from_protobuf(output, &response))))
+        // Writing a page as JSON costs more than reading it, so that moves with the call.
+        let (node, schemas) = (Arc::clone(operations), Arc::clone(schemas));
+        let call =
+            async move { call_encoded(&node, peer, &head, &rpc, message, &schemas[1]).await };
+        operations.gate().movable(Box::pin(call)).await
     }
+}
+
+async fn call_encoded(
+    operations: &Operations,
+    peer: Arc<Peer>,
+    head: &Parts,
+    rpc: &EncodedRpc,
+    message: Bytes,
+    output: &Schema,
+) -> Result<Response, Error> {
+    let outcome = client(operations, peer, head)?
+        .call_encoded(rpc, message)
+        .await
+        .map_err(|_| invalid("the request cannot be decoded".to_owned()))?;
+    if outcome.is_ok() && rpc.method == method::LOGIN {
+        crate::http::set_authenticated(&head.extensions);
+    }
+    respond(outcome.map(|(id, response)| (id, json::from_protobuf(output, &response))))
 }
 
 fn client<'a>(

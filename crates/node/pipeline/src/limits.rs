@@ -87,6 +87,17 @@ pub const RATE_LIMITED_RETRY_MIN: Duration = Duration::from_millis(250);
 /// Most callers, or instances, that a node tracks for one rate limit.
 pub const RATE_BUCKETS_MAX: usize = 65_536;
 
+/// The processor time of scans that is charged as one read: about a page of 100 keys.
+pub const SCAN_TIME_PER_READ: Duration = Duration::from_micros(250);
+/// Longest delay of a scan whose caller or tenant has used up its rate.
+pub const SCAN_DELAY_MAX: Duration = Duration::from_secs(2);
+/// Most scans of one caller and RPC that run on a node at a time; further ones wait.
+pub const CALLER_SCANS_MAX: usize = 4;
+/// The age at which an unfinished write is overdue.
+pub const WRITE_OVERDUE_AFTER: Duration = Duration::from_secs(1);
+/// With this many overdue writes of a tenant, a node refuses its further writes.
+pub const OVERDUE_WRITES_MAX: usize = 128;
+
 /// Entries of a page where the caller names no number.
 pub const PAGE_SIZE_DEFAULT: usize = 100;
 /// Most entries of a page.

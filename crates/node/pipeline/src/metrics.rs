@@ -31,6 +31,10 @@ pub const CACHE_EVICTIONS_TOTAL: &str = "twinkeep_api_cache_evictions_total";
 pub const CACHE_ENTRIES: &str = "twinkeep_api_cache_entries";
 /// Control calls that a rate limit refused.
 pub const RATE_LIMITED_TOTAL: &str = "twinkeep_api_rate_limited_total";
+/// Processor time of each step on the scan threads.
+pub const SCAN_SLICE_SECONDS: &str = "twinkeep_api_scan_slice_seconds";
+/// Time that a list or report waited for its caller's limits.
+pub const SCAN_WAIT_SECONDS: &str = "twinkeep_api_scan_wait_seconds";
 /// Open crypto streams.
 pub const OPEN_STREAMS: &str = "twinkeep_api_open_streams";
 /// Messages of crypto streams that were taken in and not answered yet.
@@ -178,7 +182,16 @@ pub fn describe() {
     describe_counter!(
         RATE_LIMITED_TOTAL,
         "Control calls refused by a rate limit, by `limit`: `caller-writes`, `caller-reads`, \
-         `instance-writes` or `instance-reads`"
+         `instance-writes`, `instance-reads` or `overdue-writes`"
+    );
+    describe_histogram!(
+        SCAN_SLICE_SECONDS,
+        "Processor time of each step of a list, search or report; the sum is the load of the scan \
+         threads"
+    );
+    describe_histogram!(
+        SCAN_WAIT_SECONDS,
+        "Time that a list or report waited for its caller's other scans and for its read rate"
     );
     describe_gauge!(
         CA_LEFT_SECONDS,

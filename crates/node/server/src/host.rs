@@ -58,7 +58,7 @@ pub trait Host: Send + Sync {
     ) -> Result<Arc<twinkeep_audit::Log>, twinkeep_audit::OpenError>;
 
     /// Tells whether the node may start its own threads. Without threads, the node neither delivers
-    /// nor prunes its audit log, and keeps no snapshots.
+    /// nor prunes its audit log, keeps no snapshots, and runs lists on their callers' lanes.
     fn has_threads(&self) -> bool {
         true
     }

@@ -128,13 +128,16 @@ impl Aws {
             }
         };
         let (head, body) = self.read(request).await?;
-        if action.kind != Kind::Write {
+        if action.kind == Kind::Use {
             return self.run(action, &head, &body).await;
         }
-        // In its own task, so that a disconnect cannot stop an action between two RPCs.
         let aws = Arc::clone(self);
-        let task = tokio::spawn(async move { aws.run(action, &head, &body).await });
-        task.await.map_err(|_| Code::INTERNAL.with("the service failed"))?
+        let running = Box::pin(async move { aws.run(action, &head, &body).await });
+        if action.kind == Kind::Read {
+            return self.operations.gate().movable(running).await;
+        }
+        // In its own task, so that a disconnect cannot stop an action between two RPCs.
+        tokio::spawn(running).await.map_err(|_| Code::INTERNAL.with("the service failed"))?
     }
 
     async fn run(

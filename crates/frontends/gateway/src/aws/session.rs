@@ -83,8 +83,11 @@ impl<'a> Session<'a> {
     pub(super) async fn run(mut self) -> Result<Response, Error> {
         self.check_region()?;
         let is_dry_run = self.params.flag("DryRun")?;
-        self.signer.client =
-            self.signer.client.with_details(is_dry_run.then(|| ("dry-run", "true".to_owned())));
+        self.signer.client = self
+            .signer
+            .client
+            .with_details(is_dry_run.then(|| ("dry-run", "true".to_owned())))
+            .with_key_versions_omitted(self.action.name != "ListKeyRotations");
         let outcome = self.on_current_state().await;
         let request = self.calls.request();
         let mut reply = outcome.map_err(|error| Error {

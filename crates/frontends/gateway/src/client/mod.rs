@@ -104,6 +104,7 @@ pub(crate) struct LocalClient<'a> {
     details: Vec<(&'static str, String)>,
     encrypt_mode: EncryptMode,
     ignores_unused_context: bool,
+    omits_key_versions: bool,
     report: Option<Report>,
     request_audit: Option<Arc<RequestAudit>>,
     plan: OnceLock<Arc<Plan>>,
@@ -119,6 +120,7 @@ impl<'a> LocalClient<'a> {
             details: Vec::new(),
             encrypt_mode: EncryptMode::Plain,
             ignores_unused_context: false,
+            omits_key_versions: false,
             report: None,
             request_audit: None,
             plan: OnceLock::new(),
@@ -143,6 +145,11 @@ impl<'a> LocalClient<'a> {
     /// Has a key that is not derived ignore a derivation context, as Vault does.
     pub(crate) fn with_unused_context(self) -> Self {
         Self { ignores_unused_context: true, ..self }
+    }
+
+    /// Says whether DescribeKey leaves out the key's versions, of which there can be thousands.
+    pub(crate) fn with_key_versions_omitted(self, omits_key_versions: bool) -> Self {
+        Self { omits_key_versions, ..self }
     }
 
     /// Refuses an RSA transit key for a data key, as for any other asymmetric key.
@@ -247,6 +254,7 @@ impl<'a> LocalClient<'a> {
             .with_details(self.details)
             .with_encrypt_mode(self.encrypt_mode)
             .with_unused_context(self.ignores_unused_context)
+            .with_key_versions_omitted(self.omits_key_versions)
             .with_request_audit(self.request_audit)
             .with_plan(self.plan.into_inner())
     }

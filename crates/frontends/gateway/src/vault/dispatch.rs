@@ -168,13 +168,16 @@ impl VaultApi {
         // Before the body is read, so that a stranger's body gets no memory.
         let kind = request.enter(operations).await?;
         request.read(body, BODY_BYTES_MAX).await?;
-        if kind != Kind::Write {
+        if kind == Kind::Use {
             return request.run(operations).await;
         }
+        let node = Arc::clone(operations);
+        let running = Box::pin(async move { request.run(&node).await });
+        if kind == Kind::Read {
+            return operations.gate().movable(running).await;
+        }
         // In its own task, so that a disconnect cannot stop it between two RPCs.
-        let operations = Arc::clone(operations);
-        let task = tokio::spawn(async move { request.run(&operations).await });
-        task.await.unwrap_or_else(|_| Err(Error::internal("the service failed")))
+        tokio::spawn(running).await.unwrap_or_else(|_| Err(Error::internal("the service failed")))
     }
 }
 

@@ -29,7 +29,10 @@ pub(crate) struct Site {
 
 impl Site {
     pub(crate) async fn start(caller: &str) -> Self {
-        let node = Json::start().await;
+        Self::of(Json::start().await, caller).await
+    }
+
+    pub(crate) async fn of(node: Json, caller: &str) -> Self {
         node.ok("admin", "SetXksProxy", json!({"instanceId": "main", "enabled": true})).await;
         let created = node.ok("admin", "CreateAccessKey", json!({"caller": caller})).await;
         let access_key_id = text(&created["accessKey"]["accessKeyId"]).to_owned();

@@ -40,6 +40,7 @@ mod caches;
 mod cas;
 mod cluster;
 mod confidentiality;
+mod cost;
 mod credentials;
 mod crypto;
 mod default_instances;

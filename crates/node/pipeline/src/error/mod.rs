@@ -24,7 +24,8 @@ use twinkeep_core::state::Fault;
 
 pub use self::port::{ClusterError, ControlError, CustodyError, IssueError};
 use crate::limits::{
-    CALLER_CALLS_MAX, CALLER_SEARCHES_MAX, CALLER_STREAMS_MAX, OverLimit, QUEUE_TIME_MAX,
+    CALLER_CALLS_MAX, CALLER_SCANS_MAX, CALLER_SEARCHES_MAX, CALLER_STREAMS_MAX,
+    OVERDUE_WRITES_MAX, OverLimit, QUEUE_TIME_MAX, WRITE_OVERDUE_AFTER,
 };
 
 /// Names the roles that have a permission, as requests name them.
@@ -268,6 +269,20 @@ pub enum CallError {
         /// When the limit has room again.
         retry_after: Duration,
     },
+    /// The call's deadline passed while it waited for its caller's other scans.
+    #[error(
+        "the call waited until its deadline, because this node runs at most {CALLER_SCANS_MAX} \
+         such lists of a caller at a time; send fewer in parallel, or have a cluster admin run \
+         `twinkeep cluster rate-limits --caller-reads RATE --instance-reads RATE`"
+    )]
+    TooManyScans,
+    /// The caller's tenant has too many overdue writes.
+    #[error(
+        "{OVERDUE_WRITES_MAX} writes of this tenant have been waiting on this node for over {} s; \
+         retry later, with fewer writes in parallel",
+        WRITE_OVERDUE_AFTER.as_secs()
+    )]
+    WritesOverdue,
     /// A full backlog stops the use of keys.
     #[error(
         "this node has too many undelivered audit records to use keys of instance {0}; `twinkeep \

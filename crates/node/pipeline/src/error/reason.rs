@@ -156,8 +156,9 @@ impl Coded for CallError {
             | Self::Overloaded
             | Self::TooManyStreams
             | Self::TooManySearches
+            | Self::TooManyScans
             | Self::Throttled { .. } => R::Throttled,
-            Self::RateLimited { .. } => R::RateLimited,
+            Self::RateLimited { .. } | Self::WritesOverdue => R::RateLimited,
             Self::AuditBacklogFull(_) => R::AuditBacklogFull,
             Self::AuditLogSlow | Self::StateBehind => R::NodeSlow,
             Self::NotAssigned(_) => R::NotAssigned,

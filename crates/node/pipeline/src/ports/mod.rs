@@ -23,6 +23,7 @@ mod hsms;
 mod instance_table;
 mod issuer;
 mod proxies;
+mod scan_threads;
 
 use std::fmt;
 use std::sync::Arc;
@@ -49,6 +50,7 @@ pub use instance_table::InstanceSet;
 pub use instance_table::InstanceTable;
 pub use issuer::{CallerIssuer, Issued};
 pub use proxies::Proxies;
+pub use scan_threads::ScanThreads;
 
 pub use crate::error::{ClusterError, ControlError, CustodyError, IssueError};
 
@@ -83,6 +85,8 @@ pub struct Ports {
     pub key_cache_bytes: usize,
     /// Memory for cached secrets: their records and encrypted values.
     pub secret_cache_bytes: usize,
+    /// Where lists, searches and reports run. Without threads, they run in place.
+    pub scan_threads: Option<Arc<ScanThreads>>,
     /// Cancelled when the node stops. Streams then end, and unary calls run to completion.
     pub stop: CancellationToken,
 }

@@ -18,9 +18,11 @@ pub mod peers;
 pub(crate) mod quota;
 pub(crate) mod rate_limiter;
 pub mod records;
+mod scans;
 pub mod signing_keys;
-mod tenant;
+pub(crate) mod tenant;
 pub(crate) mod usage;
+pub(crate) mod write_backlog;
 
 use std::sync::Arc;
 
@@ -56,6 +58,8 @@ pub struct Caches {
     /// This node's share of each instance's quota.
     pub quotas: quota::Quotas,
     pub(crate) rate_limiter: rate_limiter::RateLimiter,
+    pub(crate) scans: scans::Scans,
+    pub(crate) write_backlog: write_backlog::WriteBacklog,
     /// What the other nodes last reported.
     pub peers: peers::Peers,
     /// The cluster-wide admins, as of the scheduler's last scan of all bindings.
@@ -88,6 +92,8 @@ impl Caches {
             agent_reports: expiring::AgentReports::default(),
             quotas: quota::Quotas::default(),
             rate_limiter: rate_limiter::RateLimiter::default(),
+            scans: scans::Scans::new(ports.scan_threads.clone()),
+            write_backlog: write_backlog::WriteBacklog::default(),
             peers: peers::Peers::new(ports.cluster.status().node),
         }
     }

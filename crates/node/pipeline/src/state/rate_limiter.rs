@@ -13,7 +13,7 @@ use twinkeep_core::id::InstanceId;
 use twinkeep_core::name::CallerName;
 
 use crate::error::CallError;
-use crate::limits::{RATE_BUCKETS_MAX, RATE_BURST, RATE_LIMITED_RETRY_MIN};
+use crate::limits::{RATE_BUCKETS_MAX, RATE_BURST, RATE_LIMITED_RETRY_MIN, SCAN_DELAY_MAX};
 use crate::metrics::RATE_LIMITED_TOTAL;
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -54,9 +54,44 @@ struct Table<K> {
     sweep_at: Duration,
 }
 
+impl<K> Default for Table<K> {
+    fn default() -> Self {
+        Self { full_at: HashMap::new(), sweep_at: Duration::ZERO }
+    }
+}
+
+/// Buckets for work whose cost is known only afterwards. They delay further work, and refuse none.
+pub(crate) struct Usage<K>(Mutex<Table<K>>);
+
+impl<K> Default for Usage<K> {
+    fn default() -> Self {
+        Self(Mutex::default())
+    }
+}
+
+impl<K: Eq + Hash + Clone> Usage<K> {
+    /// Counts work that is worth a number of calls against a rate of `per_s`, which is 0 for no
+    /// limit. The debt is capped, so that the page after a very costly one is not delayed for long.
+    pub(crate) fn charge(&self, key: &K, calls: f64, per_s: u32, now: Duration) {
+        let Ok(cost) = Duration::try_from_secs_f64(calls / f64::from(per_s)) else { return };
+        let mut table = self.0.lock();
+        if table.take(key, cost.min(RATE_BURST + SCAN_DELAY_MAX), now).is_err()
+            && let Some(full_at) = table.full_at.get_mut(key)
+        {
+            *full_at = ((*full_at).max(now) + cost).min(now + RATE_BURST + SCAN_DELAY_MAX);
+        }
+    }
+
+    /// Returns the time until a bucket is no longer in debt.
+    pub(crate) fn delay(&self, key: &K, per_s: u32, now: Duration) -> Duration {
+        let full_at = self.0.lock().full_at.get(key).copied().filter(|_| per_s != 0);
+        full_at.map_or(Duration::ZERO, |full_at| full_at.saturating_sub(now + RATE_BURST))
+    }
+}
+
 impl<K: Eq + Hash + Clone> Buckets<K> {
     fn new(limit: &'static str) -> Self {
-        let table = Mutex::new(Table { full_at: HashMap::new(), sweep_at: Duration::ZERO });
+        let table = Mutex::default();
         Self { limit, table, refused: counter!(RATE_LIMITED_TOTAL, "limit" => limit) }
     }
 
@@ -138,6 +173,23 @@ mod tests {
         assert_eq!(admitted(&buckets, 0, 500, SECOND), 500);
         assert!(buckets.take(&0, 0, SECOND).is_ok(), "no limit");
         assert!(buckets.take(&0, u32::MAX, SECOND).is_ok());
+    }
+
+    #[test]
+    fn work_beyond_the_burst_delays_further_work_for_a_limited_time() {
+        let (usage, now) = (Usage::default(), Duration::ZERO);
+        usage.charge(&0, 3000.0, 100, now);
+        assert_eq!(usage.delay(&0, 100, now), Duration::ZERO);
+        usage.charge(&0, 50.0, 100, now);
+        assert_eq!(usage.delay(&0, 100, now), SECOND / 2);
+        assert_eq!(usage.delay(&0, 100, SECOND), Duration::ZERO);
+        assert_eq!(usage.delay(&0, 0, now), Duration::ZERO, "the limit was turned off");
+        for key in [0, 1] {
+            usage.charge(&key, 1e9, 100, now);
+            assert_eq!(usage.delay(&key, 100, now), SCAN_DELAY_MAX);
+        }
+        usage.charge(&2, 1e9, 0, now);
+        assert_eq!(usage.delay(&2, 100, now), Duration::ZERO, "no limit");
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! The tenant whose share of a cache an entry takes.
+//! The tenant whose share of a cache, or of a node's work, an entry or a call takes.
 
 use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher, Hash};
 
@@ -7,13 +7,13 @@ use twinkeep_core::record::Binding;
 
 /// An instance, or a group of entries that belong to no single instance.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(super) struct Tenant(u64);
+pub(crate) struct Tenant(u64);
 
 impl Tenant {
     /// For the cluster's own records, and for names that have no access to anything.
     pub(super) const NONE: Self = Self(0);
 
-    pub(super) fn of(instance: InstanceId) -> Self {
+    pub(crate) fn of(instance: InstanceId) -> Self {
         Self::hashed(&instance)
     }
 
@@ -25,7 +25,7 @@ impl Tenant {
 
     /// For a caller and its credentials: its first default instance, else the instance whose admin
     /// added it, else the cluster. Grants do not count, because any instance's admin can add one.
-    pub(super) fn of_caller(binding: &Binding) -> Self {
+    pub(crate) fn of_caller(binding: &Binding) -> Self {
         let attached = &binding.attached;
         let sponsor = attached.sponsor.map(|(instance, _)| instance);
         match attached.defaults.instances.first().copied().or(sponsor) {
@@ -33,6 +33,10 @@ impl Tenant {
             None if binding.grants.is_empty() && attached.policies.is_empty() => Self::NONE,
             None => Self::of(InstanceId::CLUSTER),
         }
+    }
+
+    pub(crate) const fn number(self) -> u64 {
+        self.0
     }
 
     fn hashed(value: &impl Hash) -> Self {

@@ -69,6 +69,8 @@ pub struct PendingRecord {
     pub(super) encrypt_mode: EncryptMode,
     /// See [`RequestContext::with_unused_context`].
     pub ignores_unused_context: bool,
+    /// Whether DescribeKey leaves out the key's versions.
+    pub omits_key_versions: bool,
     pub(super) request_audit: Option<Arc<RequestAudit>>,
     /// The other changes of the front end's action.
     pub(super) plan: Option<Arc<Plan>>,
@@ -150,6 +152,7 @@ impl PendingRecord {
             encrypt_mode,
             may_shed,
             ignores_unused_context,
+            omits_key_versions,
             request_audit,
             plan,
         } = context;
@@ -165,6 +168,7 @@ impl PendingRecord {
             deadline,
             encrypt_mode,
             ignores_unused_context,
+            omits_key_versions,
             request_audit,
             plan,
             shedding: Shedding::new(method, may_shed),
@@ -195,6 +199,7 @@ impl PendingRecord {
             deadline: self.deadline,
             encrypt_mode: self.encrypt_mode,
             ignores_unused_context: self.ignores_unused_context,
+            omits_key_versions: self.omits_key_versions,
             request_audit: None,
             plan: None,
             shedding: self.shedding,

@@ -61,6 +61,7 @@ pub struct RequestContext {
     pub(super) encrypt_mode: EncryptMode,
     pub(super) may_shed: bool,
     pub(super) ignores_unused_context: bool,
+    pub(super) omits_key_versions: bool,
     pub(super) request_audit: Option<Arc<RequestAudit>>,
     pub(super) plan: Option<Arc<Plan>>,
 }
@@ -84,6 +85,7 @@ impl RequestContext {
             encrypt_mode: EncryptMode::Plain,
             may_shed: false,
             ignores_unused_context: false,
+            omits_key_versions: false,
             request_audit: None,
             plan: None,
         }
@@ -105,6 +107,12 @@ impl RequestContext {
     #[must_use]
     pub fn with_unused_context(self, ignores_unused_context: bool) -> Self {
         Self { ignores_unused_context, ..self }
+    }
+
+    /// Says whether DescribeKey leaves out the key's versions, which the front end does not show.
+    #[must_use]
+    pub fn with_key_versions_omitted(self, omits_key_versions: bool) -> Self {
+        Self { omits_key_versions, ..self }
     }
 
     /// Names the request that the call is part of.

@@ -34,6 +34,7 @@ use super::principal::{Peer, Principal};
 use super::propagation::may_repeat_removal;
 use super::rate_limit::count_for_caller;
 use super::refusals::Refusals;
+use super::scan::is_scan;
 use super::session::Session;
 use super::short_path::NextStep;
 use super::trace;
@@ -571,6 +572,10 @@ impl Gate {
         O: Operation,
         H: Handle<O>,
     {
+        let _write = call.begin_write()?;
+        if is_scan(call.operation.method) {
+            Box::pin(call.begin_scan()).await?;
+        }
         loop {
             if call.operation.method.approval != ApprovalMode::Exempt {
                 Box::pin(call.read_approval_rules(message, self.previewer)).await?;

@@ -6,6 +6,7 @@
 //! authorize each resource that it touches. A caller without the permission learns nothing about
 //! its request.
 //!
+//! Before its handler, a list or report moves to other threads (`scan`).
 //! `short_path` runs the same steps without waiting, once for a group of calls with the same key.
 
 mod admission;
@@ -40,6 +41,7 @@ mod re_encrypt;
 pub mod recheck;
 mod refusals;
 mod request_audit;
+mod scan;
 mod secrets;
 mod session;
 mod shed;
@@ -66,4 +68,5 @@ pub use permits::CallerPermits;
 pub use plan::Plan;
 pub use refusals::WINDOW as REFUSAL_WINDOW;
 pub use request_audit::{Credentials, RequestAudit, RequestNotes, UNKNOWN_OPERATION};
+pub use scan::{ScanAccount, may_scan};
 pub use session::{CallOptions, Session, StreamCall};

@@ -15,10 +15,13 @@ use twinkeep_core::id::InstanceId;
 use twinkeep_core::name::CallerName;
 
 use super::AdmittedCall;
+use super::deadline;
 use super::operation::{AuditClass, OperationSpec};
 use crate::error::CallError;
 use crate::state::Caches;
 use crate::state::caller::Caller;
+use crate::state::tenant::Tenant;
+use crate::state::write_backlog::OpenWrite;
 
 #[derive(Clone, Copy)]
 enum ControlCall {
@@ -48,6 +51,17 @@ impl ControlCall {
     }
 }
 
+/// Tells whether a call is administration under a cluster-wide role, which no limit counts.
+pub(super) fn is_exempt(permission: Permission, caller: &Caller) -> bool {
+    permission.class() == Class::Administrative
+        && caller.rights.allow(permission, Resource::Cluster)
+}
+
+/// Tells whether the limits that an instance's callers share apply to a permission.
+fn counts_for_instance(permission: Permission) -> bool {
+    permission.class().has_resource() && permission != Permission::DisableKey
+}
+
 /// Counts a call against its caller's limit.
 pub(super) fn count_for_caller(
     caches: &Caches,
@@ -57,10 +71,7 @@ pub(super) fn count_for_caller(
     clock: &dyn Clock,
 ) -> Result<(), CallError> {
     let Some(call) = ControlCall::of(operation) else { return Ok(()) };
-    let permission = operation.permission;
-    if permission.class() == Class::Administrative
-        && caller.rights.allow(permission, Resource::Cluster)
-    {
+    if is_exempt(operation.permission, caller) {
         return Ok(());
     }
     let (limiter, limits) = (&caches.rate_limiter, caches.records.rate_limits()?);
@@ -72,6 +83,20 @@ pub(super) fn count_for_caller(
 }
 
 impl AdmittedCall {
+    /// Returns the tenant that the caller belongs to, which is known before any authorization.
+    pub(super) fn tenant(&self) -> Tenant {
+        let confined = self.authenticated.instance();
+        confined.map_or_else(|| Tenant::of_caller(&self.caller.binding), Tenant::of)
+    }
+
+    /// Refuses a write of a key or secret while too many of its tenant's writes are overdue.
+    pub(super) fn begin_write(&self) -> Result<Option<OpenWrite<'_>>, CallError> {
+        let is_counted = matches!(ControlCall::of(self.operation), Some(ControlCall::Write))
+            && counts_for_instance(self.operation.permission);
+        let begin = || self.caches.write_backlog.begin(self.tenant(), deadline::now());
+        is_counted.then(begin).transpose()
+    }
+
     /// Counts the write of a counted login, a renewal or a logout. The caller's limit is not
     /// enough, because a tenant can name any number of callers.
     pub fn count_login_write(&self, tenant: InstanceId) -> Result<(), CallError> {
@@ -86,9 +111,7 @@ impl AdmittedCall {
     /// Counts the call, once, against the limit of an instance in which it was authorized.
     pub(super) fn count_for_instance(&self, instance: InstanceId) -> Result<(), CallError> {
         let Some(call) = ControlCall::of(self.operation) else { return Ok(()) };
-        let permission = self.operation.permission;
-        if !permission.class().has_resource()
-            || permission == Permission::DisableKey
+        if !counts_for_instance(self.operation.permission)
             || self.is_rate_counted.load(Ordering::Relaxed)
         {
             return Ok(());

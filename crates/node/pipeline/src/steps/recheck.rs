@@ -124,6 +124,10 @@ impl AdmittedCall {
         }
         if dependencies.is_empty() {
             self.check_may_read()?;
+            // A scan may have waited for seconds since its caller was admitted.
+            if super::scan::has_moved() && !self.roles_unchanged()? {
+                return Err(CallError::ConcurrentChange);
+            }
         }
         Ok(response)
     }

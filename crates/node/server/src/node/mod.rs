@@ -32,6 +32,7 @@ mod peer_connection;
 pub(crate) mod possession;
 mod renewal;
 mod root_follower;
+mod scan_threads;
 mod serve;
 mod trust;
 mod unsealing;

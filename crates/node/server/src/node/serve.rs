@@ -365,6 +365,7 @@ impl DataNode<'_> {
         let cluster = Arc::new(self.cluster_port(certificates, hsm_seal.clone()));
         let instances = InstanceTable::new(Arc::clone(&assembly.control) as _);
         let (backends, hsms) = self.key_backends(hsm_seal, &guard, &instances)?;
+        let start_scans = || super::scan_threads::start(config.api.threads()).map(Arc::new);
         let ports = Ports {
             control: Arc::clone(&assembly.control) as _,
             instances,
@@ -380,6 +381,7 @@ impl DataNode<'_> {
             key_cache_bytes: usize::from(config.api.key_cache_mib.get()) << 20,
             secret_cache_bytes: usize::from(config.api.secret_cache_mib.get()) << 20,
             clock: Arc::clone(&assembly.clock),
+            scan_threads: assembly.host.has_threads().then(start_scans).transpose()?,
             stop: shutdown.ending.clone(),
         };
         let operations = Operations::new(assembly.me.cluster, ports);

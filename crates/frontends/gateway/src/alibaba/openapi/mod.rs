@@ -28,14 +28,14 @@ use twinkeep_pipeline::{Principal, SignatureError};
 use self::actions::table;
 pub use self::actions::table::{ACTIONS, UNSUPPORTED};
 use self::cursors::Cursors;
-use self::error::{Code, Refusal, Reply};
+use self::error::{Code, Error, Refusal, Reply};
 use self::nonces::{CLOCK_SKEW_MAX_S, Nonces};
 use self::params::Params;
 pub use self::session::Action;
 use self::session::Session;
 use self::signature::Claim;
 use crate::audit;
-use crate::client::signer_as;
+use crate::client::{Kind, signer_as};
 use crate::http::{BodyError, check_repeated_headers, json_response};
 use crate::json::from_object;
 use crate::limits::{KEEP_SIGNED_CONNECTION, SIGNED_BODY_BYTES_MAX};
@@ -104,25 +104,47 @@ impl OpenApi {
         // In its own task, so that a disconnect cannot stop an action between two RPCs.
         let operations = Arc::clone(operations);
         let task = tokio::spawn(async move {
-            let reply = self.reply(&operations, &head, &body).await;
-            if reply.as_ref().is_err_and(|error| error.request.is_none()) {
-                note_refusal(&head, &body);
+            let params = parse(&head, &body);
+            if !params.as_ref().is_ok_and(|params| is_read(&head, params)) {
+                return self.respond(&operations, &head, &body, params).await;
             }
-            reply
+            // The parameters borrow from the request, which may move to another thread.
+            drop(params);
+            let gate = Arc::clone(operations.gate());
+            let read =
+                async move { self.respond(&operations, &head, &body, parse(&head, &body)).await };
+            gate.movable(Box::pin(read)).await
         });
-        match task.await.unwrap_or_else(|_| Err(Code::INTERNAL.with("the service failed"))) {
+        task.await.unwrap_or_else(|_| Code::INTERNAL.with("the service failed").into_response())
+    }
+
+    async fn respond(
+        &self,
+        operations: &Operations,
+        head: &Parts,
+        body: &[u8],
+        params: Result<Params<'_>, Error>,
+    ) -> Response {
+        let reply = match params {
+            Ok(params) => self.reply(operations, head, body, params).await,
+            Err(error) => Err(error),
+        };
+        if reply.as_ref().is_err_and(|error| error.request.is_none()) {
+            note_refusal(head, body);
+        }
+        match reply {
             Ok(reply) => json_response(StatusCode::OK, from_object(&reply)),
             Err(error) => error.into_response(),
         }
     }
 
-    async fn reply(&self, operations: &Operations, head: &Parts, body: &[u8]) -> Reply {
-        if head.method != Method::GET && head.method != Method::POST {
-            return Err(Code::HTTP_METHOD.with("use GET or POST"));
-        }
-        check_repeated_headers(&head.headers, &["authorization", "x-acs-"])
-            .map_err(|problem| Code::INVALID.with(problem))?;
-        let params = Params::parse(head.uri.query().unwrap_or_default(), body)?;
+    async fn reply(
+        &self,
+        operations: &Operations,
+        head: &Parts,
+        body: &[u8],
+        params: Params<'_>,
+    ) -> Reply {
         let verified =
             Claim::of(head, &params, body).and_then(|claim| self.authenticate(operations, &claim));
         let principal = verified.clone().unwrap_or_else(|(_, why)| Principal::Rejected(why));
@@ -181,6 +203,20 @@ impl OpenApi {
             Err(SignatureError::Unknown) => Err(UNKNOWN),
         }
     }
+}
+
+fn parse<'a>(head: &'a Parts, body: &'a [u8]) -> Result<Params<'a>, Error> {
+    if head.method != Method::GET && head.method != Method::POST {
+        return Err(Code::HTTP_METHOD.with("use GET or POST"));
+    }
+    check_repeated_headers(&head.headers, &["authorization", "x-acs-"])
+        .map_err(|problem| Code::INVALID.with(problem))?;
+    Params::parse(head.uri.query().unwrap_or_default(), body)
+}
+
+fn is_read(head: &Parts, params: &Params<'_>) -> bool {
+    let action = signature::common(head, params, "x-acs-action", "Action").and_then(table::find);
+    action.is_ok_and(|action| action.kind == Kind::Read)
 }
 
 /// Describes a request that is refused before its first RPC, for the audit record.

@@ -81,7 +81,12 @@ impl<'a> Session<'a> {
         let description = params
             .get("DeletionProtectionDescription")
             .map(|text| ("description", printable(text, 256)));
-        self.client = self.client.with_details(dry_run).with_details(description);
+        let shows_versions = matches!(self.action.name, "DescribeKeyVersion" | "ListKeyVersions");
+        self.client = self
+            .client
+            .with_details(dry_run)
+            .with_details(description)
+            .with_key_versions_omitted(!shows_versions);
         let outcome =
             self.on_current_state(params).await.map_err(|error| name_missing(error, params));
         let request = self.calls.request();

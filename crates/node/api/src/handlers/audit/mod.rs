@@ -7,9 +7,6 @@ mod search;
 mod source;
 mod tail;
 
-use std::sync::Arc;
-
-use tokio::sync::Semaphore;
 use twinkeep_audit::Record;
 use twinkeep_audit::record::Entry;
 use twinkeep_core::id::InstanceId;
@@ -28,8 +25,6 @@ pub(crate) struct AuditLog {
     ports: Ports,
     changes: Changes,
     searches: CallerPermits,
-    /// Searches take turns on one thread, so that they cannot starve calls.
-    scanning: Arc<Semaphore>,
 }
 
 impl AuditLog {
@@ -38,7 +33,6 @@ impl AuditLog {
             ports: ports.clone(),
             changes: Changes::new(ports),
             searches: CallerPermits::new(CALLER_SEARCHES_MAX, || CallError::TooManySearches),
-            scanning: Arc::new(Semaphore::new(1)),
         }
     }
 }

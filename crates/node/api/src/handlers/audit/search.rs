@@ -19,8 +19,8 @@ use twinkeep_proto::v1;
 
 use super::{AuditLog, shown};
 
-/// How long one search scans before it yields to another.
-const TIME_SLICE: Duration = Duration::from_millis(20);
+/// How long one search scans before it yields to other scans.
+const TIME_SLICE: Duration = Duration::from_millis(5);
 /// A response takes no further record once it has this much JSON.
 const RESPONSE_BYTES: usize = 256 << 10;
 const WORD_BYTES_MAX: usize = 64;
@@ -147,19 +147,18 @@ impl HandleStream<op::SearchAudit> for AuditLog {
         let response =
             move |records| v1::SearchAuditResponse { records, retained_since_unix_ms, state_index };
         let matches = stream::try_unfold(
-            (scan, Arc::clone(&self.scanning), permit),
-            move |(mut scan, scanning, permit)| async move {
+            (scan, call.scan_account()?, permit),
+            move |(mut scan, account, permit)| async move {
                 while !scan.is_done() {
-                    let scan_permit = Arc::clone(&scanning).acquire_owned().await;
-                    let step = spawn_blocking(move || {
-                        let _scan_permit = scan_permit;
-                        (scan.next(), scan)
-                    });
+                    let step = move || (scan.next(), scan);
                     let records;
-                    (records, scan) = step.await.expect("reading the log does not panic");
+                    (records, scan) = match &account {
+                        Some(account) => account.step(step).await,
+                        None => spawn_blocking(step).await.expect("reading the log does not panic"),
+                    };
                     let records = records?;
                     if !records.is_empty() {
-                        return Ok(Some((response(records), (scan, scanning, permit))));
+                        return Ok(Some((response(records), (scan, account, permit))));
                     }
                 }
                 Ok(None)

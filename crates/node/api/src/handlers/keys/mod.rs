@@ -22,6 +22,7 @@ use twinkeep_core::record::{KeyRecord, Record as _};
 use twinkeep_pipeline::change::Changes;
 use twinkeep_pipeline::error::CallError;
 use twinkeep_pipeline::parse::field;
+use twinkeep_pipeline::parse::reference::KeyRef;
 use twinkeep_pipeline::ports::Ports;
 use twinkeep_pipeline::{AdmittedCall, Handle, operation as op};
 use twinkeep_proto::v1;
@@ -33,6 +34,9 @@ pub use self::rotate::prepare_rotation;
 pub use self::secrets::held_by_secrets;
 pub(crate) use self::secrets::secret_keys_due;
 use crate::handlers::convert;
+
+/// With more versions, describing a key is a scan.
+const VERSIONS_IN_PLACE_MAX: u32 = 100;
 
 /// `twinkeep.v1.KeyService`.
 pub(crate) struct Keys {
@@ -56,9 +60,18 @@ impl Handle<op::DescribeKey> for Keys {
         call: &AdmittedCall,
         request: &v1::DescribeKeyRequest,
     ) -> Result<v1::DescribeKeyResponse, CallError> {
-        let authorized = call.on_key(field::key("key_id", &request.key_id)?)?;
+        if request.include_secrets {
+            call.begin_scan().await?;
+        }
+        let mut authorized = call.on_key(field::key("key_id", &request.key_id)?)?;
+        let has_versions = !call.audit_record().omits_key_versions;
+        if has_versions && authorized.resource().primary.get() > VERSIONS_IN_PLACE_MAX {
+            call.begin_scan().await?;
+            // The key may have changed during the wait.
+            authorized = call.on_key(KeyRef::Id(authorized.resource().id))?;
+        }
         let key = authorized.resource();
-        let versions = call.records().versions(key.id)?;
+        let versions = if has_versions { call.records().versions(key.id)? } else { Vec::new() };
         let secrets =
             if request.include_secrets { Some(self.secrets_of(call, key.id).await?) } else { None };
         Ok(v1::DescribeKeyResponse {

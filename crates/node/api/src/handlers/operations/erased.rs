@@ -7,7 +7,7 @@ use prost::Message;
 use twinkeep_pipeline::error::CallError;
 use twinkeep_pipeline::message::{AuditFields, RequestMessage, ResponseMessage};
 use twinkeep_pipeline::operation::{Operation, OperationSpec};
-use twinkeep_pipeline::{AdmittedCall, Handle, RequestContext};
+use twinkeep_pipeline::{AdmittedCall, Handle, RequestContext, may_scan};
 use zeroize::Zeroizing;
 
 use super::Operations;
@@ -41,6 +41,20 @@ impl ErasedRequest {
 
     /// Passes the request through the gate, and encodes the response.
     pub(super) fn call<'a>(
+        self,
+        operation: &'static OperationSpec,
+        operations: &'a Operations,
+        context: RequestContext,
+    ) -> BoxFuture<'a, Outcome<Encoded>> {
+        match may_scan(operation.method).then(|| operations.this.upgrade()).flatten() {
+            Some(owned) => operations.gate.movable(Box::pin(async move {
+                self.call_in_place(operation, &owned, context).await
+            })),
+            None => self.call_in_place(operation, operations, context),
+        }
+    }
+
+    fn call_in_place<'a>(
         self,
         operation: &'static OperationSpec,
         operations: &'a Operations,

@@ -4,8 +4,8 @@ mod erased;
 mod rpc;
 
 use std::fmt;
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::sync::{Arc, Weak};
 
 use futures::FutureExt as _;
 use twinkeep_core::id::{ClusterId, NodeId};
@@ -39,6 +39,8 @@ use super::secrets::Secrets;
 
 /// All operations of a node.
 pub struct Operations {
+    /// For a call that moves to another thread.
+    this: Weak<Self>,
     pub(crate) ports: Ports,
     pub(crate) gate: Arc<Gate>,
     pub(super) caches: Arc<Caches>,
@@ -79,7 +81,8 @@ impl Operations {
         let counter = Arc::new(EncryptionCounter::new(Arc::clone(&ports.control)));
         let crypto = Crypto::new(Arc::clone(&counter), &ports);
         let dependencies = Arc::new(Dependencies::new(&ports));
-        Arc::new(Self {
+        Arc::new_cyclic(|this| Self {
+            this: Weak::clone(this),
             secrets: Secrets::new(crypto.clone(), &ports, Arc::clone(&caches)),
             connections: Connections::new(crypto.clone(), &ports),
             policies: Policies::new(&ports),

@@ -1,5 +1,6 @@
 //! The replicated state in a map, changed by the core's own `apply`.
 
+use std::cell::Cell;
 use std::collections::HashMap;
 use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 use std::net::SocketAddr;
@@ -75,6 +76,8 @@ pub(crate) struct MemoryControl {
     before_next: Mutex<Option<Hook>>,
     /// Runs once, before the lease is read the next time.
     before_lease: Mutex<Option<Hook>>,
+    /// Runs once, before a scan thread takes its next view.
+    before_scan: Mutex<Option<Hook>>,
     pub(crate) lease_reads: AtomicU64,
     /// The state that the next catch-up brings.
     ahead: Mutex<Option<Memory>>,
@@ -84,6 +87,8 @@ pub(crate) struct MemoryControl {
     pub(crate) barriers: AtomicU64,
     /// Delays each proposal, so that parallel calls conflict.
     pub(crate) is_slow: AtomicBool,
+    /// Holds all proposals while it is set.
+    pub(crate) is_stalled: AtomicBool,
     /// While this is set nobody says where a change is in force: DisableKey has made it then, and
     /// waits.
     pub(crate) hides_effect: AtomicBool,
@@ -111,11 +116,13 @@ impl MemoryControl {
             laggards: Mutex::default(),
             before_next: Mutex::default(),
             before_lease: Mutex::default(),
+            before_scan: Mutex::default(),
             lease_reads: AtomicU64::new(0),
             ahead: Mutex::default(),
             proposals: AtomicU64::new(0),
             barriers: AtomicU64::new(0),
             is_slow: AtomicBool::new(false),
+            is_stalled: AtomicBool::new(false),
             hides_effect: AtomicBool::new(false),
             is_disk_confirmed: AtomicBool::new(true),
             keep_serving: Mutex::default(),
@@ -257,6 +264,11 @@ impl MemoryControl {
         *self.before_lease.lock() = Some(Box::new(hook));
     }
 
+    /// Runs a function on a scan thread, right before that takes its next view.
+    pub(crate) fn before_scan(&self, hook: impl FnOnce() + Send + 'static) {
+        *self.before_scan.lock() = Some(Box::new(|_| hook()));
+    }
+
     async fn until_effect_shows(&self) {
         while self.hides_effect.load(Ordering::Relaxed) {
             tokio::time::sleep(Duration::from_millis(1)).await;
@@ -324,8 +336,24 @@ fn set_version(state: &mut Memory, version: ClusterVersion) {
     ClusterRecord { version, ..ClusterRecord::load(state, &()).unwrap().unwrap() }.store(state);
 }
 
+thread_local! {
+    static ROWS_READ_HERE: Cell<u64> = const { Cell::new(0) };
+}
+
+/// Returns how many rows the calling thread has read.
+pub(crate) fn rows_read_here() -> u64 {
+    ROWS_READ_HERE.get()
+}
+
 /// A state, and the counter of rows read.
 struct View(Arc<Memory>, Arc<AtomicU64>);
+
+impl View {
+    fn count(&self, rows: u64) {
+        self.1.fetch_add(rows, Ordering::Relaxed);
+        ROWS_READ_HERE.set(rows_read_here() + rows);
+    }
+}
 
 impl Read for View {
     fn get(
@@ -333,7 +361,7 @@ impl Read for View {
         table: twinkeep_core::state::Table,
         key: &[u8],
     ) -> Result<Option<Vec<u8>>, twinkeep_core::state::Fault> {
-        self.1.fetch_add(1, Ordering::Relaxed);
+        self.count(1);
         self.0.get(table, key)
     }
 
@@ -345,7 +373,7 @@ impl Read for View {
         limit: usize,
     ) -> Result<twinkeep_core::state::Rows, twinkeep_core::state::Fault> {
         let rows = self.0.scan(table, prefix, from, limit)?;
-        self.1.fetch_add(rows.len() as u64, Ordering::Relaxed);
+        self.count(rows.len() as u64);
         Ok(rows)
     }
 }
@@ -353,6 +381,9 @@ impl Read for View {
 #[tonic::async_trait]
 impl ControlPlane for MemoryControl {
     fn view(&self) -> Box<dyn Read + Send + '_> {
+        if std::thread::current().name() == Some("scans-0") {
+            self.run_once(&self.before_scan);
+        }
         Box::new(View(Arc::clone(&self.state.lock()), Arc::clone(&self.rows_read)))
     }
 
@@ -484,6 +515,9 @@ impl MemoryControl {
         }
         self.proposals.fetch_add(1, Ordering::Relaxed);
         if self.is_slow.load(Ordering::Relaxed) {
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+        while self.is_stalled.load(Ordering::Relaxed) {
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
         self.run_once(&self.before_next);

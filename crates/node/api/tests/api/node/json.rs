@@ -3,6 +3,7 @@
 use std::net::SocketAddr;
 use std::ops::Deref;
 use std::sync::Arc;
+use std::time::Duration;
 
 use base64::Engine as _;
 use bytes::Bytes;
@@ -65,7 +66,10 @@ fn ask_to_replace(rpc: &str, body: &mut Value) {
 
 impl Json {
     pub(crate) async fn start() -> Self {
-        let node = TestNode::start().await;
+        Self::of(TestNode::start().await)
+    }
+
+    pub(crate) fn of(node: TestNode) -> Self {
         let router = twinkeep_gateway::router(&node.operations, Default::default());
         let send: Send = Box::new(move |request| {
             let responding = router.clone().oneshot(request);
@@ -82,12 +86,22 @@ impl Json {
     /// Returns the response or the error. `caller` is a name, `Bearer TOKEN`, or `NAME with Bearer
     /// TOKEN`. A request without the data to encrypt or sign gets empty data, and one without
     /// `replace` sets it.
-    pub(crate) async fn call(&self, caller: &str, rpc: &str, mut body: Value) -> Value {
+    pub(crate) async fn call(&self, caller: &str, rpc: &str, body: Value) -> Value {
+        self.call_within(LONG_TIMEOUT, caller, rpc, body).await
+    }
+
+    pub(crate) async fn call_within(
+        &self,
+        timeout: Duration,
+        caller: &str,
+        rpc: &str,
+        mut body: Value,
+    ) -> Value {
         add_empty_data(rpc, &mut body);
         ask_to_replace(rpc, &mut body);
         let request = http::Request::post(format!("/v1/{rpc}"))
             .header("content-type", "application/json")
-            .header("x-twinkeep-timeout-ms", LONG_TIMEOUT.as_millis().to_string());
+            .header("x-twinkeep-timeout-ms", timeout.as_millis().to_string());
         let (request, name) = if caller.starts_with("Bearer ") {
             (request.header("authorization", caller), "")
         } else if let Some((name, header)) = caller.split_once(" with ") {

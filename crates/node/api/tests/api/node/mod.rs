@@ -24,7 +24,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 pub(crate) use cluster::FakeCluster;
-pub(crate) use control::{FORGED, MemoryControl, OPERATORS};
+pub(crate) use control::{FORGED, MemoryControl, OPERATORS, rows_read_here};
 pub(crate) use custody::TestCustody;
 use futures::FutureExt as _;
 use hyper::body::Incoming;
@@ -52,7 +52,7 @@ use twinkeep_core::name::{CallerName, ZoneName};
 use twinkeep_core::record::{Roots, SealedRecord};
 use twinkeep_core::state::Read;
 use twinkeep_grpc::{Connection, Server};
-use twinkeep_pipeline::ports::{Backends, CallerIssuer, IssueError, Issued, Ports};
+use twinkeep_pipeline::ports::{Backends, CallerIssuer, IssueError, Issued, Ports, ScanThreads};
 use twinkeep_pipeline::{Peer, Principal};
 use twinkeep_pki::{Facts, Identity};
 use twinkeep_proto::v1;
@@ -101,7 +101,15 @@ impl TestNode {
         node
     }
 
-    /// The same with [`MAIN`] alone.
+    /// The same with threads for lists, which a paused clock does not wait for.
+    pub(crate) async fn with_scan_threads(threads: Option<ScanThreads>) -> Self {
+        let Some(threads) = threads else { return Self::start().await };
+        let node = Self::with_parts(Log::open, Some(Arc::new(threads))).await;
+        node.control.create_instance("other", OTHER, &node.custody);
+        node
+    }
+
+    /// As [`Self::start`], with [`MAIN`] alone.
     pub(crate) async fn with_one_instance() -> Self {
         if !is_paused() {
             return Self::with_log(Log::open).await;
@@ -120,6 +128,13 @@ impl TestNode {
     /// The same with an audit log that is opened so.
     pub(crate) async fn with_log(
         open: impl FnOnce(&Path, LogIdentity, &Options, Arc<dyn Clock>) -> Result<Log, OpenError>,
+    ) -> Self {
+        Self::with_parts(open, None).await
+    }
+
+    async fn with_parts(
+        open: impl FnOnce(&Path, LogIdentity, &Options, Arc<dyn Clock>) -> Result<Log, OpenError>,
+        scan_threads: Option<Arc<ScanThreads>>,
     ) -> Self {
         let clock = Arc::new(TestClock::new());
         let directory = tempfile::tempdir().unwrap();
@@ -182,6 +197,7 @@ impl TestNode {
             outbound: Arc::clone(&outbound),
             https_port: None,
             clock: clock.clone(),
+            scan_threads,
             stop: stop.clone(),
         };
         let operations = Operations::new(CLUSTER, ports);
