@@ -153,6 +153,22 @@ async fn page_and_total_of_a_long_list_read_few_rows() {
 }
 
 #[tokio::test]
+async fn new_key_does_not_make_the_order_by_date_read_the_records_of_other_keys() {
+    let node = node_with(&[]).await;
+    copy(&node, (create(&node, "a", "no").await, "a"), 0..1000);
+    let newest = json!({"instanceId": "main", "order": "LIST_ORDER_NEWEST", "pageSize": 1});
+    let rows_of_page = async || {
+        let before = node.control.rows_read();
+        node.ok("reader", "ListKeys", newest.clone()).await;
+        node.control.rows_read() - before
+    };
+    let first = rows_of_page().await;
+    // Here, any change marks all groups as changed.
+    create(&node, "b", "no").await;
+    assert!(rows_of_page().await + 500 < first);
+}
+
+#[tokio::test]
 async fn token_of_another_order_is_refused() {
     let node = node_with(&["a", "b", "c"]).await;
     for rpc in RPCS {

@@ -3,7 +3,8 @@
 //! An order holds only positions: texts that sort as their entries do, and end with the entry's id.
 //! Callers share it, and each page reads and authorizes the records itself. Entries are tracked in
 //! groups, and only a group whose stamp has changed is read again. Secrets are one group, which
-//! follows their [journal](JournalEntry) and is read again only if it has missed an entry.
+//! follows their [journal](JournalEntry) and is read again only if it has missed an entry. By
+//! creation time, a changed group of keys reads its ids, and only the records of new keys.
 
 use std::collections::BTreeSet;
 use std::ops::Bound::{self, Excluded, Included, Unbounded};
@@ -25,8 +26,10 @@ use twinkeep_core::state::{Fault, Read, RowMark};
 use crate::limits::ORDERS_BYTES_MAX;
 use crate::ports::ControlPlane;
 
-/// Records that are read before other calls get to run.
+/// Records that are read at a time. The last read of a group of keys can be this many ids too long.
 const CHUNK_ROWS: usize = 32;
+/// Chunks that are read before other scans get to run.
+const CHUNKS_PER_SLICE: usize = 4;
 /// How much of an alias is compared, so that a position fits an encrypted page token.
 const ALIAS_BYTES_MAX: usize = 200;
 /// The memory of a position, without its text.
@@ -75,6 +78,17 @@ pub trait Listed: Sized + Send + Sync {
         with_destroyed: bool,
     ) -> Result<Vec<Self>, Fault>;
 
+    /// Returns the ids of a group in order, if the position of an id never changes in this sort.
+    fn fixed_ids(
+        _view: &dyn Read,
+        _instance: InstanceId,
+        _group: u8,
+        _sort: Sort,
+        _with_destroyed: bool,
+    ) -> Result<Option<Vec<String>>, Fault> {
+        Ok(None)
+    }
+
     /// Returns the text by which this record is sorted.
     fn position(&self, sort: Sort) -> String;
 
@@ -102,17 +116,30 @@ impl Listed for KeyRecord {
         after: Option<&str>,
         with_destroyed: bool,
     ) -> Result<Vec<Self>, Fault> {
-        let before_group = (u128::from(group) << 120).checked_sub(1);
-        let before_group = before_group.map(|id| KeyId::from_bytes(id.to_be_bytes()));
-        let ids_of = if with_destroyed { keys_of } else { live_keys_of };
-        let ids = ids_of(
-            view,
-            instance,
-            after.and_then(|id| id.parse().ok()).or(before_group),
-            CHUNK_ROWS,
-        )?;
-        let in_group = ids.iter().filter(|id| id.as_bytes()[0] == group);
-        in_group.filter_map(|id| Self::load(view, id).transpose()).collect()
+        let after = after.and_then(|id| id.parse().ok());
+        let ids = key_ids(view, instance, group, after, with_destroyed)?;
+        ids.iter().filter_map(|id| Self::load(view, id).transpose()).collect()
+    }
+
+    fn fixed_ids(
+        view: &dyn Read,
+        instance: InstanceId,
+        group: u8,
+        sort: Sort,
+        with_destroyed: bool,
+    ) -> Result<Option<Vec<String>>, Fault> {
+        if sort != Sort::Created {
+            return Ok(None);
+        }
+        let (mut all, mut after) = (Vec::new(), None);
+        loop {
+            let ids = key_ids(view, instance, group, after, with_destroyed)?;
+            all.extend(ids.iter().map(ToString::to_string));
+            if ids.len() < CHUNK_ROWS {
+                return Ok(Some(all));
+            }
+            after = ids.last().copied();
+        }
     }
 
     fn position(&self, sort: Sort) -> String {
@@ -136,6 +163,22 @@ impl Listed for KeyRecord {
     fn subject(&self) -> Subject<'_> {
         Subject::Key(self)
     }
+}
+
+/// Reads [`CHUNK_ROWS`] key ids of a group after an id, or fewer at its end.
+fn key_ids(
+    view: &dyn Read,
+    instance: InstanceId,
+    group: u8,
+    after: Option<KeyId>,
+    with_destroyed: bool,
+) -> Result<Vec<KeyId>, Fault> {
+    let before_group = (u128::from(group) << 120).checked_sub(1);
+    let before_group = before_group.map(|id| KeyId::from_bytes(id.to_be_bytes()));
+    let ids_of = if with_destroyed { keys_of } else { live_keys_of };
+    let mut ids = ids_of(view, instance, after.or(before_group), CHUNK_ROWS)?;
+    ids.retain(|id| id.as_bytes()[0] == group);
+    Ok(ids)
 }
 
 impl Listed for Secret {
@@ -191,13 +234,43 @@ struct Group {
 }
 
 impl Group {
-    /// Sets or removes the position of an id, and returns the former one.
-    fn replace(&mut self, id: &str, new: Option<Arc<str>>) -> Option<Arc<str>> {
+    /// Sets or removes the position of an id, here and in `all` of the order's positions.
+    fn replace(
+        &mut self,
+        id: &str,
+        new: Option<String>,
+        all: &mut BTreeSet<Arc<str>>,
+        bytes: &AtomicUsize,
+    ) {
+        let new = new.map(Arc::<str>::from);
         let range = match self.positions.binary_search_by(|at| id_in(at).cmp(id)) {
             Ok(index) => index..index + 1,
             Err(index) => index..index,
         };
-        self.positions.splice(range, new).next()
+        if let Some(former) = self.positions.splice(range, new.clone()).next() {
+            all.remove(&former);
+            bytes.fetch_sub(POSITION_BYTES + former.len(), Relaxed);
+        }
+        if let Some(new) = new {
+            bytes.fetch_add(POSITION_BYTES + new.len(), Relaxed);
+            all.insert(new);
+        }
+    }
+
+    /// Returns the group's ids that are not among the sorted `ids`, and those that it lacks.
+    fn compare(&self, ids: Vec<String>) -> (Vec<String>, Vec<String>) {
+        let (mut gone, mut added) = (Vec::new(), Vec::new());
+        let mut known = self.positions.iter().map(|at| id_in(at)).peekable();
+        for id in ids {
+            while let Some(earlier) = known.next_if(|known| *known < id.as_str()) {
+                gone.push(earlier.to_owned());
+            }
+            if known.next_if(|known| *known == id).is_none() {
+                added.push(id);
+            }
+        }
+        gone.extend(known.map(str::to_owned));
+        (gone, added)
     }
 }
 
@@ -239,8 +312,6 @@ type SharedOrder = (Arc<AsyncMutex<Order>>, Arc<AtomicUsize>);
 pub struct Orders {
     /// Least recently used first.
     all: Mutex<IndexMap<OrderId, SharedOrder>>,
-    /// Builds take turns, one chunk each, so that together they use at most one core.
-    building: AsyncMutex<()>,
 }
 
 impl Orders {
@@ -257,10 +328,10 @@ impl Orders {
         let mut order = order.lock_owned().await;
         let (Order { groups, positions }, marks) = (&mut *order, R::marks(instance));
         groups.resize_with(marks.len(), Group::default);
+        let mut chunks = 0_usize;
         for (number, mark) in (0..=u8::MAX).zip(marks) {
             let (group, stamp) = (&mut groups[usize::from(number)], Some(control.changed_at(mark)));
             while group.is_partial || group.stamp != stamp {
-                let _turn = self.building.lock().await;
                 if group.is_partial {
                     let after = group.positions.last().map(|at| id_in(at));
                     let chunk =
@@ -277,19 +348,24 @@ impl Orders {
                     let names = JournalEntry::names_after(&*view, instance, seen, CHUNK_ROWS)?;
                     for name in names.iter().flatten() {
                         let entry = R::find(&*view, instance, name.as_str())?;
-                        let new = entry.map(|entry| Arc::<str>::from(entry.position(sort)));
-                        if let Some(former) = group.replace(name.as_str(), new.clone()) {
-                            positions.remove(&former);
-                            bytes.fetch_sub(POSITION_BYTES + former.len(), Relaxed);
-                        }
-                        if let Some(new) = new {
-                            bytes.fetch_add(POSITION_BYTES + new.len(), Relaxed);
-                            positions.insert(new);
-                        }
+                        let new = entry.map(|entry| entry.position(sort));
+                        group.replace(name.as_str(), new, positions, &bytes);
                     }
                     let count = names.map(|names| names.len());
                     group.journal = count.map(|count| seen + count as u64);
                     group.stamp = stamp.filter(|_| count.is_some_and(|count| count < CHUNK_ROWS));
+                } else if group.stamp.is_some()
+                    && let Some(ids) =
+                        R::fixed_ids(&*control.view(), instance, number, sort, with_destroyed)?
+                {
+                    let (gone, added) = group.compare(ids);
+                    gone.iter().for_each(|id| group.replace(id, None, positions, &bytes));
+                    for id in added {
+                        let entry = R::find(&*control.view(), instance, &id)?;
+                        let new = entry.map(|entry| entry.position(sort));
+                        group.replace(&id, new, positions, &bytes);
+                    }
+                    group.stamp = stamp;
                 } else {
                     let kept = group.positions.len().saturating_sub(16 * CHUNK_ROWS);
                     for former in group.positions.drain(kept..) {
@@ -301,7 +377,10 @@ impl Orders {
                     }
                     (group.stamp, group.is_partial) = (stamp.filter(|_| kept == 0), kept == 0);
                 }
-                tokio::task::yield_now().await;
+                chunks += 1;
+                if chunks.is_multiple_of(CHUNKS_PER_SLICE) {
+                    tokio::task::yield_now().await;
+                }
             }
         }
         Ok(order)
@@ -329,6 +408,14 @@ impl Orders {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn comparison_finds_removed_and_new_ids() {
+        let positions = ["created:9:b", "created:1:c", "created:5:e", "created:2:g"];
+        let group = Group { positions: positions.map(Arc::from).into(), ..Group::default() };
+        let (gone, added) = group.compare(["a", "c", "d", "e"].map(str::to_owned).into());
+        assert_eq!((gone.concat(), added.concat()), ("bg".to_owned(), "ad".to_owned()));
+    }
 
     #[test]
     fn least_recently_used_order_is_dropped_over_the_limit() {

@@ -5,7 +5,7 @@ use twinkeep_core::id::KeyId;
 use twinkeep_core::key::{KeySpec, KeyState, KeyUsage};
 use twinkeep_core::lifecycle::{keys_of, live_keys_of};
 use twinkeep_core::policy::Subject;
-use twinkeep_core::record::{KeyRecord, Record as _};
+use twinkeep_core::record::{KeyRecord, KeyVersionRecord, Record as _};
 use twinkeep_core::tag::Tags;
 use twinkeep_pipeline::error::CallError;
 use twinkeep_pipeline::limits::check;
@@ -16,9 +16,9 @@ use twinkeep_pipeline::state::page::Row;
 use twinkeep_pipeline::{AdmittedCall, Handle, operation as op};
 use twinkeep_proto::v1;
 
-use super::{Keys, shown};
-use crate::handlers::instances;
+use super::Keys;
 use crate::handlers::sorted::{SortedList, Sorting};
+use crate::handlers::{convert, instances};
 
 const SEARCH_BYTES_MAX: usize = 256;
 
@@ -76,7 +76,8 @@ impl Handle<op::ListKeys> for Keys {
         let filter = Filter::of(request)?;
         let size = field::page_size(request.page_size)?;
         let instance = instances::named_or_only(call, &request.instance_id)?;
-        let instance = call.on_instance(instance)?.resource().id;
+        let authorized = call.on_instance(instance)?;
+        let instance = authorized.resource().id;
         let tokens = call.page_tokens(self.changes.custody(), instance);
         let with_destroyed = filter.state == Some(KeyState::Destroyed);
         let chunk = |after: Option<KeyId>, limit: usize| -> Result<Vec<_>, CallError> {
@@ -112,8 +113,16 @@ impl Handle<op::ListKeys> for Keys {
                 (page::scan(after, size, Some(&tokens), |_| 0, chunk).await?, None)
             }
         };
+        // Not through the cache of versions: a long list would fill it, and then pay for an
+        // eviction with each key.
+        let view = self.changes.control().view();
+        let shown = |key: &KeyRecord| match KeyVersionRecord::load(&*view, &(key.id, key.primary))?
+        {
+            Some(primary) => Ok(convert::key(key, &primary, authorized.resource())),
+            None => Err(CallError::Missing(format!("{} version {}", key.id, key.primary))),
+        };
         Ok(v1::ListKeysResponse {
-            keys: page.shown.iter().map(|key| shown(call, key)).collect::<Result<_, _>>()?,
+            keys: page.shown.iter().map(shown).collect::<Result<_, _>>()?,
             next_page_token: page.next_token,
             sorted,
             state_index: 0,
