@@ -34,10 +34,18 @@ impl Listing {
         })
     }
 
+    pub(crate) const fn is_sorted(self) -> bool {
+        self.sort.is_some()
+    }
+
+    /// Returns how many entries to show at most.
+    pub(crate) fn limit(self) -> usize {
+        self.limit.map_or(usize::MAX, NonZeroUsize::get)
+    }
+
     /// Cuts `entries` to the limit, and returns whether they have reached it.
     pub(crate) fn is_full<T>(self, entries: &mut Vec<T>) -> bool {
-        let limit = self.limit.map_or(usize::MAX, NonZeroUsize::get);
-        entries.truncate(limit);
-        entries.len() == limit
+        entries.truncate(self.limit());
+        entries.len() == self.limit()
     }
 }

@@ -3,6 +3,7 @@
 pub(crate) mod effect;
 pub(crate) mod exit;
 pub(crate) mod listing;
+pub(crate) mod long_list;
 pub(crate) mod parse;
 pub(crate) mod prompt;
 pub(crate) mod screen;

@@ -7,12 +7,13 @@ mod view;
 
 use twinkeep_client::{Client, Error, v1};
 
-use self::view::{Described, KeyView, Keys, Versions};
+use self::view::{Described, KeyView, Versions};
 use crate::context::Context;
 use crate::service::{instance_names, lookup};
 use crate::ui::listing::Listing;
+use crate::ui::long_list::LongList;
 use crate::ui::names::Named;
-use crate::ui::output::show;
+use crate::ui::output::{Format, print, show, unless_closed};
 use crate::ui::parse::tag;
 use crate::ui::stale::WhenStale;
 
@@ -160,7 +161,12 @@ impl Key {
                 );
             }
             Self::Certificate(which) => return show(format, &which.fetch(&client).await?),
-            Self::List(list) => return show(format, &list.all(&client).await?),
+            // A node's first sorted page reads all keys of the instance.
+            Self::List(list) if list.listing.is_sorted() => {
+                let client = crate::service::deadline::slow_client(context, &client);
+                return list.print(&client, format).await;
+            }
+            Self::List(list) => return list.print(&client, format).await,
             Self::Rotate(Which { key: key_id }) => {
                 let response = client
                     .rotate_key(v1::RotateKeyRequest { key_id, ..Default::default() })
@@ -229,7 +235,8 @@ impl Properties {
 }
 
 impl List {
-    async fn all(self, client: &Client) -> anyhow::Result<Keys> {
+    /// Prints the keys while their pages arrive.
+    async fn print(self, client: &Client, format: Format) -> anyhow::Result<()> {
         let mut request = v1::ListKeysRequest {
             instance_id: find_instance(client, self.instance).await?,
             spec: self.spec.unwrap_or_default().into(),
@@ -240,12 +247,15 @@ impl List {
             order: self.listing.order(),
             ..Default::default()
         };
-        let mut keys = Vec::new();
+        let (mut list, mut left) = (LongList::new(format), self.listing.limit());
         loop {
             let page = client.list_keys(request.clone()).await?;
-            keys.extend(page.keys.iter().map(KeyView::of));
-            if self.listing.is_full(&mut keys) || page.next_page_token.is_empty() {
-                return Ok(Keys { keys });
+            let keys = &page.keys[..page.keys.len().min(left)];
+            left -= keys.len();
+            let is_last = left == 0 || page.next_page_token.is_empty();
+            let printed = print(list.add(keys.iter().map(KeyView::of), is_last)?.as_bytes());
+            if is_last || printed.is_err() {
+                return unless_closed(printed);
             }
             request.page_token = page.next_page_token;
         }

@@ -10,6 +10,7 @@ use twinkeep_client::v1;
 use crate::service::instance_names;
 use crate::service::lookup::NO_KEY;
 use crate::ui::effect::{Effect, durable};
+use crate::ui::long_list::Entry;
 use crate::ui::names::Named;
 use crate::ui::output::{Show, columns, plain, time};
 use crate::ui::stale;
@@ -154,11 +155,6 @@ pub(super) struct Described {
     /// The zones where the revoked access may still work.
     #[serde(skip_serializing_if = "Option::is_none", flatten)]
     effect: Option<Effect>,
-}
-
-#[derive(Debug, Serialize)]
-pub(super) struct Keys {
-    pub(super) keys: Vec<KeyView>,
 }
 
 impl KeyView {
@@ -350,14 +346,11 @@ impl Show for Versions {
     }
 }
 
-impl Show for Keys {
-    fn table(&self, out: &mut dyn Write) -> io::Result<()> {
-        let rows: Vec<_> = self.keys.iter().map(KeyView::row).collect();
-        columns(out, ["KEY", "SPEC", "USAGE", "STATE", "CREATED", "ALIASES", "DESCRIPTION"], &rows)
-    }
-}
+impl Entry<7> for KeyView {
+    const LIST: &'static str = "keys";
+    const HEAD: [&'static str; 7] =
+        ["KEY", "SPEC", "USAGE", "STATE", "CREATED", "ALIASES", "DESCRIPTION"];
 
-impl KeyView {
     fn row(&self) -> [String; 7] {
         [
             self.key_id.clone(),
