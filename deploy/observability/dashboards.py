@@ -106,6 +106,10 @@ DASHBOARDS = {
             panel("Open crypto streams and messages in flight", "short",
                   (metric("api_open_streams"), "{{node}} streams"),
                   (metric("api_in_flight_messages"), "{{node}} messages")),
+            panel("Memory of requests and unread responses", "bytes",
+                  (metric("api_call_memory_bytes"), NODE)),
+            panel("Connections closed for their memory", "ops",
+                  (f"sum by (limit) ({rate('api_evicted_connections_total')})", "{{limit}}")),
         ],
     ),
     "raft": (

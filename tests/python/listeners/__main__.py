@@ -13,6 +13,7 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import grpc
+import unread
 import wire
 from botocore.auth import SigV4Auth
 from botocore.awsrequest import AWSRequest
@@ -27,7 +28,7 @@ INCOMPLETE = b"\0" + (2 * MIB).to_bytes(4, "big") + bytes(60 * KIB)
 BATCH = field(1, wire.encrypt_request(60 * KIB)) * 16
 JSON_ITEM = {"keyId": KEY, "plaintext": base64.b64encode(bytes(60 * KIB)).decode()}
 JSON_BATCH = json.dumps({"items": [JSON_ITEM] * 16}).encode()
-JSON = "application/json"
+JSON, AWS_JSON = "application/json", "application/x-amz-json-1.1"
 # The node waits for this state, and leaves the body unread.
 UNREAD = wire.literal("x-twinkeep-min-state-index", "999999999999")
 
@@ -63,7 +64,7 @@ def call_all(calls):
 
 
 def log_in_many_times(path, login):
-    """Overlaps more logins than fit into the allowance of their connection."""
+    """Overlaps logins on a new connection."""
     streams, body = STREAMS[:16], json.dumps(login).encode()
     with wire.http2(HTTPS) as connection:
         # Only the first login is complete before all have started.
@@ -82,12 +83,9 @@ def call_with_each_credential(token, access_key, login):
             encrypt, batch = (channel.unary_unary(f"{CRYPTO}/{rpc}") for rpc in ("Encrypt", "EncryptBatch"))
             call_all([(batch, BATCH)] + [(encrypt, wire.encrypt_request())] * 20)
     post_batch(wire.tls(HTTPS, "http/1.1"), token)
-    fields = {"X-Amz-Target": "TrentService.GenerateRandom", "Content-Type": "application/x-amz-json-1.1"}
     for padding in (0, 300 * KIB):
         body = b'{"NumberOfBytes":8}' + b" " * padding
-        request = AWSRequest("POST", "https://localhost/", {"Host": "localhost", **fields}, body)
-        SigV4Auth(access_key, "kms", "us-east-1").add_auth(request)
-        post(wire.tls(HTTPS, "http/1.1"), "/", request.data, dict(request.headers))
+        post(wire.tls(HTTPS, "http/1.1"), "/", body, signed(access_key, body))
     log_in_many_times("/v1/Login", {"mount": "approle", **login})
     log_in_many_times("/v1/auth/approle/login", login)
 
@@ -116,6 +114,31 @@ def incomplete_https():
     ]
 
 
+def signed(access_key, body):
+    fields = {"X-Amz-Target": "TrentService.GenerateRandom", "Content-Type": AWS_JSON}
+    request = AWSRequest("POST", "https://node/", {"Host": "node", **fields}, body)
+    SigV4Auth(access_key, "kms", "us-east-1").add_auth(request)
+    return dict(request.headers)
+
+
+def large_first_calls_beside_a_flood_that_names_their_access_key():
+    access_key, _ = new_access_key_and_login()
+    body = b'{"NumberOfBytes":8}' + b" " * (100 * KIB)
+    fields = signed(access_key, body)
+    extra = b"".join(wire.literal(name.lower(), fields[name]) for name in fields if name[0] in "XA")
+    start = "".join(f"{name}: {value}\r\n" for name, value in fields.items())
+    stalled = f"POST / HTTP/1.1\r\n{start}Content-Length: 300000\r\n\r\n".encode() + bytes(200_000)
+    flood = [(wire.tls(HTTPS, "http/1.1"), stalled) for _ in range(16)]
+    wire.send_all(flood)
+    # No request is complete before 6 MiB have arrived.
+    streams = STREAMS[:64]
+    with wire.http2(HTTPS) as connection:
+        connection.sendall(b"".join(headers(n, "/", AWS_JSON, extra=extra) + data(n, body) for n in streams))
+        connection.sendall(b"".join(frame(0, n, flags=1) for n in streams))
+        responses = (payload for kind, _, payload in wire.frames(connection) if kind == 1)
+        assert [next(responses)[0] for _ in streams] == [0x88] * len(streams)
+
+
 def small_frames():
     """Each takes a slot in h2's queue, and keeps the buffer that it was read into."""
     waiting, refused = headers(1, "/v1/Login", JSON, extra=UNREAD), headers(3, "/nope", JSON)
@@ -126,7 +149,8 @@ def small_frames():
         ("over HTTPS", HTTPS, waiting + byte * 7000),
         ("over gRPC", GRPC, grpc_call + byte * 7000),
     ]:
-        with wire.growth_under(24, f"50 connections with frames of one byte {what}"):
+        # The first kind keeps 4 MiB for each connection, unless the node closes it.
+        with wire.growth_under(144, f"50 connections with frames of one byte {what}"):
             pairs = [(wire.http2(address), content) for _ in range(50)]
             wire.send_all(pairs)
             time.sleep(1)
@@ -144,7 +168,7 @@ def new_access_key_and_login():
 def senders_without_a_credential():
     token, (access_key, login) = new_token(), new_access_key_and_login()
     call_with_each_credential(token, access_key, login)
-    with wire.growth_under(128, f"{CONNECTIONS} connections without a credential on each port"):
+    with wire.growth_under(256, f"{CONNECTIONS} connections without a credential on each port"):
         pairs = []
         for address, contents in ((GRPC, incomplete_grpc()), (HTTPS, incomplete_https())):
             pairs += [
@@ -156,12 +180,7 @@ def senders_without_a_credential():
         for _ in range(3):
             call_with_each_credential(token, access_key, login)
             time.sleep(1)
-    # Long before the minute that any connection without a credential has.
-    greedy = pairs[4 * (CONNECTIONS // 8)][0]
-    greedy.settimeout(25)
-    with contextlib.suppress(ConnectionError):
-        while greedy.recv(MIB):
-            pass
+    assert wire.metric('evicted_connections_total{limit="unauthenticated"}') > 0
 
 
 def post_together(path, body, count):
@@ -193,15 +212,22 @@ def large_calls_with_an_invalid_token():
             calls = [encrypt.future(wire.encrypt_request(size), timeout=60) for _ in range(count)]
             assert {call.code() for call in calls} == {grpc.StatusCode.UNAUTHENTICATED}
     # Each body fits into its stream's window.
-    streams, value = STREAMS[:60], f"Bearer {token}".encode()
-    length = bytes([len(value)]) if len(value) < 127 else b"\x7f" + wire.varint(len(value) - 127)
-    bearer = b"\0\x0dauthorization" + length + value
+    streams, bearer = STREAMS[:60], wire.literal("authorization", f"Bearer {token}")
     with wire.http2(HTTPS) as connection:
         connection.sendall(b"".join(headers(n, "/v1/Encrypt", JSON, extra=bearer) for n in streams))
         connection.sendall(b"".join(data(n, bytes(100 * KIB)) for n in streams))
         connection.sendall(b"".join(frame(0, n, flags=1) for n in streams))
         bodies = (payload for kind, _, payload in wire.frames(connection) if kind == 0 and payload)
         assert all(b"CREDENTIAL_EXPIRED" in next(bodies) for _ in streams)
+
+
+def unread_responses():
+    unread.on_each_front_end(new_token(), new_access_key_and_login()[0])
+
+
+def greedy_tenant():
+    token, (access_key, login) = new_token(), new_access_key_and_login()
+    unread.beside_a_greedy_tenant(lambda: call_with_each_credential(token, access_key, login))
 
 
 def health_checks_beside_a_watch():

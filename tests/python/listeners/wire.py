@@ -8,6 +8,7 @@ import ssl
 import struct
 import subprocess
 import threading
+import urllib.request
 from pathlib import Path
 
 import grpc
@@ -25,7 +26,14 @@ def shell(script):
 
 
 NODE = json.loads(shell("twinkeep dev status --output json"))["nodes"][0]
-GRPC, HTTPS, PEER = (os.environ[name] for name in ("GRPC", "HTTPS", "PEER"))
+GRPC, HTTPS, PEER, METRICS = (os.environ[name] for name in ("GRPC", "HTTPS", "PEER", "METRICS"))
+
+
+def metric(name):
+    """Returns the sum of the series that start with `twinkeep_api_` and the name."""
+    opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
+    lines = opener.open(f"http://{METRICS}/metrics", timeout=30).read().decode().splitlines()
+    return sum(float(line.split()[-1]) for line in lines if line.startswith(f"twinkeep_api_{name}"))
 
 
 def varint(number):
@@ -79,18 +87,19 @@ def frames(connection):
             yield head[3], int.from_bytes(head[5:], "big"), file.read(int.from_bytes(head[:3], "big"))
 
 
-def http2(address, caller=None):
+def http2(address, caller=None, settings=b""):
     """Opens a connection, and waits for its window of at least 1 MiB."""
     connection = tls(address, "h2", caller)
-    connection.sendall(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n" + frame(4, 0))
+    connection.sendall(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n" + frame(4, 0, settings))
     next(kind for kind, _, _ in frames(connection) if kind == 8)
     connection.sendall(frame(4, 0, flags=1))
     return connection
 
 
 def literal(name, value):
-    """Encodes a header field whose name and value are shorter than 127 bytes."""
-    return b"\0%c%b%c%b" % (len(name), name.encode(), len(value), value.encode())
+    """Encodes a header field whose name is shorter than 127 bytes."""
+    length = bytes([len(value)]) if len(value) < 127 else b"\x7f" + varint(len(value) - 127)
+    return b"\0%c%b%b%b" % (len(name), name.encode(), length, value.encode())
 
 
 def headers(stream, path, content_type="application/grpc", *, extra=b"", flags=4):

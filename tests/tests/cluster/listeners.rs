@@ -16,7 +16,9 @@ async fn run(checks: &str) -> Result<()> {
     let node = cluster.node("a1")?;
     let https = node.https_address.context("no HTTPS address")?;
     let (grpc, peer, count) = (node.client_address, node.peer_address, sized(6_000, 20_000));
-    let values = format!("GRPC={grpc} HTTPS={https} PEER={peer} SIGNATURES={count}");
+    let metrics = node.metrics_address;
+    let values =
+        format!("GRPC={grpc} HTTPS={https} PEER={peer} METRICS={metrics} SIGNATURES={count}");
     let ran = cluster.shell(&format!("ulimit -n 4096; {values} {python} -B '{SUITE}' {checks}"))?;
     print!("{}", ran.out);
     ensure!(ran.code == 0, "{}", ran.err);
@@ -37,6 +39,22 @@ async fn calls_without_a_valid_credential_get_their_responses_and_keep_their_con
 #[tokio::test(flavor = "multi_thread")]
 async fn concurrent_logins_do_not_wait_for_stalled_uploads() -> Result<()> {
     run("logins_beside_stalled_uploads").await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn large_first_calls_succeed_beside_a_flood_that_names_their_access_key() -> Result<()> {
+    run("large_first_calls_beside_a_flood_that_names_their_access_key").await
+}
+
+/// 74 KiB of valid calls whose responses were not read used to hold 765 MiB.
+#[tokio::test(flavor = "multi_thread")]
+async fn unread_responses_are_charged_on_every_front_end() -> Result<()> {
+    run("unread_responses").await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn slow_greedy_tenant_stays_within_its_share_and_fails_no_other_call() -> Result<()> {
+    run("greedy_tenant").await
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -2,7 +2,7 @@
 //!
 //! [`server`] and [`connect`] take their TLS configurations from [`twinkeep_pki::tls`]. Both run
 //! over [`transport`], which is the kernel's TCP or a simulated network. The integration tests of
-//! `twinkeep-pki` cover the handshakes and limits. [`budget`] limits the memory of requests.
+//! `twinkeep-pki` cover the handshakes and limits. [`budget`] limits the memory of calls.
 //! [`prometheus`] writes the responses of metrics listeners.
 
 #[macro_use]

@@ -14,7 +14,6 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::task::Context;
 use std::time::Duration;
 
-use futures::task::AtomicWaker;
 use rustls::CommonState;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time::{Sleep, sleep};
@@ -77,9 +76,6 @@ struct Connection {
     /// Seconds that the connection may stay without a certificate when its time limit next ends.
     extension_s: AtomicU64,
     is_authenticated: AtomicBool,
-    has_named_signer: AtomicBool,
-    /// The task that reads the connection, until it is authenticated.
-    reader: AtomicWaker,
     spare: Option<Arc<SpareSlot>>,
 }
 
@@ -101,8 +97,6 @@ impl ConnectInfo {
             instance: server_name.and_then(instance_of),
             extension_s: AtomicU64::new(0),
             is_authenticated: AtomicBool::new(false),
-            has_named_signer: AtomicBool::new(false),
-            reader: AtomicWaker::new(),
             spare,
         })))
     }
@@ -116,8 +110,6 @@ impl ConnectInfo {
             instance: None,
             extension_s: AtomicU64::new(0),
             is_authenticated: AtomicBool::new(false),
-            has_named_signer: AtomicBool::new(false),
-            reader: AtomicWaker::new(),
             spare: None,
         }))
     }
@@ -150,37 +142,15 @@ impl ConnectInfo {
         self.set_authenticated();
     }
 
-    /// Records that a valid credential was presented, which gives the connection a share of the
-    /// port's [`Budget`](crate::budget::Budget).
+    /// Records that a valid credential was presented. The connection is then read at full speed.
     #[inline]
     pub fn set_authenticated(&self) {
-        if !self.is_authenticated() {
-            self.0.is_authenticated.store(true, Ordering::Relaxed);
-            self.0.reader.wake();
-        }
-    }
-
-    /// Records that a request has named an existing AccessKey, before the body that its signature
-    /// covers. The connection then does not compete with those of strangers for memory.
-    pub fn set_named_signer(&self) {
-        self.0.has_named_signer.store(true, Ordering::Relaxed);
-        self.0.reader.wake();
-    }
-
-    /// Tells whether the connection is authenticated, or has named an existing AccessKey.
-    #[inline]
-    #[must_use]
-    pub fn has_named_signer(&self) -> bool {
-        self.is_authenticated() || self.0.has_named_signer.load(Ordering::Relaxed)
+        self.0.is_authenticated.store(true, Ordering::Relaxed);
     }
 
     #[inline]
     pub(crate) fn is_authenticated(&self) -> bool {
         self.0.is_authenticated.load(Ordering::Relaxed)
-    }
-
-    pub(crate) fn reader(&self) -> &AtomicWaker {
-        &self.0.reader
     }
 
     /// Returns the slot of a connection that was opened over the port's limit.

@@ -3,57 +3,44 @@
 //! A response that is sent earlier resets the HTTP/2 stream or the HTTP/1.1 connection. A client
 //! that is still sending, such as curl, then reports the reset instead of the response.
 
-use std::error::Error;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
 use axum::body::{Body, HttpBody};
 use bytes::Bytes;
-use http::Extensions;
 use http_body_util::BodyExt as _;
 use hyper::body::Frame;
 use parking_lot::Mutex;
 use tokio::time::{Instant, timeout_at};
-use twinkeep_net::budget::OpenRequest;
+use twinkeep_net::budget::Charge;
 
 use crate::limits::{BODY_TIMEOUT, DRAIN_BYTES_MAX};
-
-/// Ends a handler's reading. The rest of the body is still drained.
-#[derive(Debug)]
-struct NoRoom;
-
-impl std::fmt::Display for NoRoom {
-    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        formatter.write_str("the connection has no memory for this body")
-    }
-}
-
-impl Error for NoRoom {}
-
-/// Lets the reading of a request's body fail if its connection needs the memory.
-pub(crate) fn set_body_optional(request: &Extensions) {
-    if let Some(open) = request.get::<Arc<OpenRequest>>() {
-        open.refuse_under_pressure(|| NoRoom.into());
-    }
-}
 
 /// A request body that the server can read on after a handler has dropped its clone.
 #[derive(Clone)]
 pub(crate) struct SharedBody {
-    /// `None` once it has ended or failed.
-    rest: Arc<Mutex<Option<Body>>>,
+    shared: Arc<Mutex<Shared>>,
     deadline: Instant,
 }
 
+struct Shared {
+    /// `None` once it has ended or failed.
+    rest: Option<Body>,
+    /// What the handler has read; `None` once it has finished.
+    read: Option<Charge>,
+}
+
 impl SharedBody {
-    pub(crate) fn new(body: Body) -> Self {
-        Self { rest: Arc::new(Mutex::new(Some(body))), deadline: Instant::now() + BODY_TIMEOUT }
+    pub(crate) fn new(body: Body, read: Charge) -> Self {
+        let shared = Shared { rest: Some(body), read: Some(read) };
+        Self { shared: Arc::new(Mutex::new(shared)), deadline: Instant::now() + BODY_TIMEOUT }
     }
 
     /// Discards the unread part. Gives up after [`DRAIN_BYTES_MAX`], or when the request is
     /// [`BODY_TIMEOUT`] old.
     pub(crate) async fn drain(mut self) {
+        self.shared.lock().read = None;
         let mut drained = 0;
         while !self.is_end_stream() && drained < DRAIN_BYTES_MAX {
             let deadline = self.deadline;
@@ -75,21 +62,19 @@ impl HttpBody for SharedBody {
         self: Pin<&mut Self>,
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, axum::Error>>> {
-        let mut rest = self.rest.lock();
+        let Shared { rest, read } = &mut *self.shared.lock();
         let Some(body) = rest.as_mut() else { return Poll::Ready(None) };
         let frame = ready!(Pin::new(body).poll_frame(context));
-        let has_more = match &frame {
-            Some(Err(error)) => error.source().is_some_and(<dyn Error>::is::<NoRoom>),
-            other => other.is_some(),
-        };
-        if !has_more {
-            *rest = None;
+        match (&frame, read) {
+            (Some(Ok(frame)), Some(read)) => read.grow(frame.data_ref().map_or(0, Bytes::len)),
+            (Some(Ok(_)), None) => {}
+            _ => *rest = None,
         }
         Poll::Ready(frame)
     }
 
     fn is_end_stream(&self) -> bool {
-        self.rest.lock().as_ref().is_none_or(HttpBody::is_end_stream)
+        self.shared.lock().rest.as_ref().is_none_or(HttpBody::is_end_stream)
     }
 }
 
@@ -100,6 +85,7 @@ mod tests {
     use std::time::Duration;
 
     use futures::{StreamExt as _, stream};
+    use twinkeep_net::budget::Budget;
 
     use super::*;
 
@@ -118,7 +104,8 @@ mod tests {
                 Ok::<_, Infallible>(chunk)
             }
         });
-        (SharedBody::new(Body::from_stream(chunks)), read)
+        let charge = Budget::new(0, 0).account(None).charge(0);
+        (SharedBody::new(Body::from_stream(chunks), charge), read)
     }
 
     #[tokio::test(start_paused = true)]

@@ -10,9 +10,10 @@ use http::header::{CACHE_CONTROL, CONTENT_TYPE, X_CONTENT_TYPE_OPTIONS};
 use http::{Extensions, HeaderMap, HeaderValue, StatusCode};
 use twinkeep_net::ConnectInfo;
 pub(crate) use twinkeep_net::budget::BodyError;
-use twinkeep_net::budget::{self, Account, BodyLimits, SMALL_MESSAGE_BYTES};
+use twinkeep_net::budget::{self, BodyLimits, SMALL_MESSAGE_BYTES};
+use twinkeep_pipeline::Peer;
 
-use crate::limits::BODY_TIMEOUT;
+use crate::limits::{BODY_TIMEOUT, SIGNED_BODY_BYTES_MAX};
 
 /// Returns a JSON response that must not be cached.
 pub(crate) fn json_response(status: StatusCode, body: impl Into<Body>) -> Response {
@@ -45,7 +46,7 @@ pub(crate) fn check_repeated_headers(headers: &HeaderMap, prefixes: &[&str]) -> 
     Ok(())
 }
 
-/// Lifts the memory allowance of a request's connection, because its credential is valid.
+/// Lets a request's connection be read at full speed, because its credential is valid.
 pub(crate) fn set_authenticated(request: &Extensions) {
     request.get().into_iter().for_each(ConnectInfo::set_authenticated);
 }
@@ -57,6 +58,11 @@ pub(crate) async fn read_body(body: Body, bytes_max: usize) -> Result<Bytes, Bod
     read_large_body(body, bytes_max, &Extensions::new()).await
 }
 
+/// Reads the body of an AWS or Alibaba OpenAPI request, before its signature can be checked.
+pub(crate) async fn read_signed_body(body: Body, request: &Extensions) -> Result<Bytes, BodyError> {
+    read_large_body(body, SIGNED_BODY_BYTES_MAX, request).await
+}
+
 /// As [`read_body`], for any limit. A large body waits for room in the port's budget.
 pub(crate) async fn read_large_body(
     mut body: Body,
@@ -65,8 +71,7 @@ pub(crate) async fn read_large_body(
 ) -> Result<Bytes, BodyError> {
     let limits = BodyLimits { bytes_max, small_bytes: SMALL_MESSAGE_BYTES, timeout: BODY_TIMEOUT };
     let reserve = |len| {
-        // The socket limits a connection that is not authenticated.
-        let account = request.get::<Arc<Account>>().filter(|account| account.is_authenticated());
+        let account = request.get::<Arc<Peer>>().and_then(|peer| peer.account.as_ref());
         OptionFuture::from(account.map(|account| account.reserve(len)))
     };
     budget::read_body(&mut body, limits, reserve).await

@@ -76,10 +76,10 @@ impl Route {
             Arc::new([descriptor.input(), descriptor.output()].map(Schema::of))
         });
         let [input, output] = &**schemas;
-        let (mut head, body) = request.into_parts();
+        let (head, body) = request.into_parts();
         check_repeated_headers(&head.headers, &["authorization", "content-type", TIMEOUT_HEADER])
             .map_err(invalid)?;
-        let peer: Arc<Peer> = head.extensions.remove().unwrap_or_default();
+        let peer: Arc<Peer> = head.extensions.get().cloned().unwrap_or_default();
         let peer = match head.headers.get(AUTHORIZATION) {
             Some(header) => Arc::new(
                 Peer::clone(&peer)
@@ -109,7 +109,6 @@ impl Route {
             json::to_protobuf(input, &body).map_err(invalid)?
         } else if operations.gate().knows(&peer) {
             // The call will be refused, and its record names the key.
-            crate::drain::set_body_optional(&head.extensions);
             let body = read_body(body, REVOKED_BODY_BYTES_MAX).await.unwrap_or_default();
             json::to_protobuf(input, &body).unwrap_or_default()
         } else {

@@ -14,7 +14,6 @@
 //! | [`vault`]             | Vault's transit and KV APIs                                       |
 //! | [`openapi`]           | the OpenAPI document of the JSON API                              |
 //! | `client`              | `LocalClient`, through which every front end makes its calls      |
-//! | `signed_body`         | reads a body before its signature can be checked                  |
 //! | [`sigv4`]             | AWS Signature Version 4                                           |
 //! | `drain`               | delays a response until the rest of its request has arrived       |
 //! | `audit`               | the audit record of a request that makes no call                  |
@@ -42,7 +41,6 @@ mod readiness;
 mod routes;
 pub mod routing;
 mod server;
-mod signed_body;
 pub mod sigv4;
 pub mod vault;
 mod xks;
@@ -60,7 +58,7 @@ mod tests {
             &[
                 &["limits", "encoding", "readiness"],
                 &["json", "http", "routing", "audit", "drain"],
-                &["client", "signed_body", "sigv4"],
+                &["client", "sigv4"],
                 &["openapi"],
                 &["alibaba", "aws", "vault", "xks"],
                 &["json_api", "error"],

@@ -15,19 +15,17 @@ use http::header::{ALLOW, AUTHORIZATION, CONTENT_LENGTH};
 use http::{Method, StatusCode};
 use twinkeep_api::{EncodedRpc, Operations};
 use twinkeep_core::external::ProxyPath;
-use twinkeep_net::ConnectInfo;
 use twinkeep_net::budget::Budget;
 use twinkeep_proto::v1::ErrorReason;
 
+use crate::alibaba::Alibaba;
 use crate::alibaba::openapi::body_error;
-use crate::alibaba::{self, Alibaba};
 use crate::aws::{self, Aws};
 use crate::error::Error;
-use crate::http::{BodyError, json_response};
+use crate::http::{BodyError, json_response, read_signed_body};
 use crate::json::PATH_PREFIX;
 use crate::json_api::Route;
 use crate::readiness::Readiness;
-use crate::signed_body::BodyReader;
 use crate::vault::VaultApi;
 use crate::{audit, openapi, routing, vault, xks};
 
@@ -40,12 +38,11 @@ pub fn router(operations: &Arc<Operations>, readiness: Readiness) -> Router {
     Router(Arc::new(FrontEnds {
         operations: Arc::clone(operations),
         readiness,
-        budget: Budget::for_callers(),
+        budget: Budget::for_callers(operations.gate().ledger()),
         json: EncodedRpc::all().map(|rpc| (rpc.method.name, Route::new(rpc))).collect(),
         aws: Aws::new(operations),
         alibaba: Alibaba::new(operations),
         vault: VaultApi::new(operations),
-        bodies: BodyReader::new(),
     }))
 }
 
@@ -104,7 +101,6 @@ struct FrontEnds {
     aws: Arc<Aws>,
     alibaba: Alibaba,
     vault: VaultApi,
-    bodies: BodyReader,
 }
 
 impl FrontEnds {
@@ -147,24 +143,11 @@ impl FrontEnds {
     }
 
     async fn serve_root(&self, request: Request) -> Response {
-        match is_for_aws(self.note_signer(request), &self.bodies).await {
+        match is_for_aws(request).await {
             Ok((true, request)) => self.aws.serve(request).await,
             Ok((false, request)) => Box::pin(self.alibaba.serve(request)).await,
             Err(error) => body_error(error),
         }
-    }
-
-    /// Lets a connection's first signed body arrive while strangers use up their own memory.
-    fn note_signer(&self, request: Request) -> Request {
-        let (head, body) = request.into_parts();
-        if let Some(connection) = head.extensions.get::<ConnectInfo>()
-            && !connection.has_named_signer()
-            && (aws::names_signer(&self.operations, &head)
-                || alibaba::openapi::names_signer(&self.operations, &head))
-        {
-            connection.set_named_signer();
-        }
-        Request::from_parts(head, body)
     }
 }
 
@@ -179,7 +162,7 @@ fn wrong_method(allowed: &'static str) -> Response {
 
 /// Tells whether a request to `/` is for AWS's APIs or Alibaba's. AssumeRoleWithWebIdentity has no
 /// header of its own, so the body of an unsigned request decides.
-async fn is_for_aws(request: Request, bodies: &BodyReader) -> Result<(bool, Request), BodyError> {
+async fn is_for_aws(request: Request) -> Result<(bool, Request), BodyError> {
     let is_aws = aws::is_call(request.headers());
     if is_aws
         || request.headers().contains_key(AUTHORIZATION)
@@ -188,6 +171,6 @@ async fn is_for_aws(request: Request, bodies: &BodyReader) -> Result<(bool, Requ
         return Ok((is_aws, request));
     }
     let (head, body) = request.into_parts();
-    let body = bodies.read(body, &head.extensions).await?;
+    let body = read_signed_body(body, &head.extensions).await?;
     Ok((aws::is_sts_form(&head, &body), Request::from_parts(head, Body::from(body))))
 }

@@ -8,14 +8,14 @@ use axum::body::{Body, HttpBody as _};
 use futures::StreamExt as _;
 use http::header::{CONNECTION, HeaderValue};
 use hyper::service::service_fn;
-use hyper_util::rt::{TokioIo, TokioTimer};
+use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto::Builder;
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep_until, timeout};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tonic::transport::server::Connected as _;
-use twinkeep_net::budget::{Executor, Metered, SMALL_MESSAGE_BYTES};
+use twinkeep_net::budget::{ChargedBody, Metered};
 use twinkeep_net::server::TlsConnection;
 use twinkeep_net::{Incoming, http2};
 use twinkeep_pipeline::Peer;
@@ -24,8 +24,8 @@ use crate::drain::SharedBody;
 use crate::limits::{HEADER_BYTES_MAX, HEADER_TIMEOUT, IDLE_TIMEOUT, STREAMS_MAX, WINDOW_BYTES};
 use crate::routes::Router;
 
-/// The memory of an open request without its body: its task, headers and HTTP/2 stream.
-const REQUEST_BYTES: usize = 8 << 10;
+/// The memory of an open request without its headers and body: its task and HTTP/2 stream.
+const REQUEST_BYTES: usize = 7 << 10;
 
 /// Serves connections until `stop`, then finishes the requests in progress.
 pub async fn serve(mut incoming: Incoming, router: Router, stop: CancellationToken) {
@@ -40,11 +40,11 @@ pub async fn serve(mut incoming: Incoming, router: Router, stop: CancellationTok
 
 async fn serve_connection(connection: TlsConnection, router: Router, stop: CancellationToken) {
     let info = connection.connect_info();
-    let peer = Arc::new(Peer::from(&info));
+    let account = router.budget().account(Some(info.clone()));
+    let peer = Arc::new(Peer { account: Some(Arc::clone(&account)), ..Peer::from(&info) });
     if router.operations().gate().has_valid_credential(&peer).await {
         info.set_authenticated();
     }
-    let account = router.budget().account(Some(info.clone()), REQUEST_BYTES);
     let requests_account = Arc::clone(&account);
     let last_request = Arc::new(Mutex::new(Instant::now()));
     let on_request = Arc::clone(&last_request);
@@ -52,34 +52,29 @@ async fn serve_connection(connection: TlsConnection, router: Router, stop: Cance
         *on_request.lock() = Instant::now();
         request.extensions_mut().insert(Arc::clone(&peer));
         request.extensions_mut().insert(info.clone());
-        if request.body().size_hint().upper().is_none_or(|len| len > SMALL_MESSAGE_BYTES as u64) {
-            request.extensions_mut().insert(Arc::clone(&requests_account));
-        }
         let is_http1 = request.version() < http::Version::HTTP_2;
         // A pool must not reuse a connection on which its calls are refused.
         let is_last = is_http1 && peer.spare.as_ref().is_some_and(|slot| !slot.try_promote());
         let (mut head, body) = request.into_parts();
-        let body = requests_account.admit(&mut head, body);
-        let open = body.open_request().cloned();
-        if let Some(open) = &open {
-            head.extensions.insert(Arc::clone(open));
-        }
-        let body = SharedBody::new(Body::new(body));
+        let (charge, body) = requests_account.admit(&mut head, body, REQUEST_BYTES);
+        let body = SharedBody::new(Body::new(body), requests_account.charge(0));
         let request = http::Request::from_parts(head, body.clone());
         let router = router.clone();
         async move {
+            charge.account().room().await;
             let mut response = router.respond(request.map(Body::new)).await;
             if is_last {
                 response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
             }
-            if let Some(open) = &open {
-                open.discard_body();
-            }
+            // The response exists already, and waits for the rest of the request.
+            let len = usize::try_from(response.body().size_hint().lower()).unwrap_or_default();
+            let waiting = charge.account().charge(len);
             body.drain().await;
-            Ok::<_, Infallible>(response)
+            drop(waiting);
+            Ok::<_, Infallible>(response.map(|body| ChargedBody::new(body, charge)))
         }
     });
-    let builder = builder(account.executor());
+    let builder = builder();
     let socket = TokioIo::new(Metered::new(connection, &account));
     let mut serving = pin!(builder.serve_connection(socket, service));
     let ended = tokio::select! {
@@ -87,16 +82,16 @@ async fn serve_connection(connection: TlsConnection, router: Router, stop: Cance
         ended = account.drive(serving.as_mut()) => ended,
         _ = stop.run_until_cancelled(until_idle(&last_request)) => {
             serving.as_mut().graceful_shutdown();
-            timeout(IDLE_TIMEOUT, account.drive(serving)).await.unwrap_or(Ok(()))
+            timeout(IDLE_TIMEOUT, account.drive(serving)).await.unwrap_or_default()
         }
     };
-    if let Err(error) = ended {
+    if let Some(Err(error)) = ended {
         tracing::debug!(%error, "an HTTPS connection failed");
     }
 }
 
-fn builder(executor: Executor) -> Builder<Executor> {
-    let mut builder = Builder::new(executor);
+fn builder() -> Builder<TokioExecutor> {
+    let mut builder = Builder::new(TokioExecutor::new());
     builder
         .http1()
         .timer(TokioTimer::new())

@@ -172,6 +172,7 @@ impl<'a> Target<'a> {
                 principal: Principal::Anonymous,
                 instance: Some(instance),
                 spare: connection.spare.clone(),
+                account: connection.account.clone(),
                 last_token: connection.last_token.clone(),
                 vault_request: None,
                 extra_token: None,

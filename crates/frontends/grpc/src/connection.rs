@@ -29,19 +29,18 @@ use tonic::{Status, TimeoutExpired};
 use tower::ServiceExt as _;
 use tracing::Instrument as _;
 use twinkeep_net::ConnectInfo;
-use twinkeep_net::budget::{Account, Metered, RequestBody};
+use twinkeep_net::budget::{Account, ChargedBody, Metered, RequestBody};
 use twinkeep_pipeline::{FrontEnd, Peer, RequestAudit};
-use twinkeep_proto::v1::ErrorReason;
 
 use crate::handler::{Call, Refusal};
 use crate::headers::Headers;
 use crate::request::Reframed;
 use crate::response::{self, ResponseBody};
 use crate::server::Server;
-use crate::status::{LastFailure, with_reason};
+use crate::status::LastFailure;
 
-/// The memory of an open call without its message: its task, headers and HTTP/2 stream.
-const CALL_BYTES: usize = 4 << 10;
+/// The memory of an open call without its headers and message: its task and HTTP/2 stream.
+const CALL_BYTES: usize = 3 << 10;
 
 /// What the requests of a connection share.
 pub struct Connection {
@@ -56,10 +55,10 @@ impl Connection {
     /// Describes a connection from `peer`, whose certificate the transport has verified.
     #[must_use]
     pub fn new(server: Arc<Server>, peer: Peer, tls: Option<ConnectInfo>) -> Arc<Self> {
-        let account = server.budget.account(tls.clone(), CALL_BYTES);
+        let account = server.budget.account(tls.clone());
         Arc::new(Self {
             server,
-            peer: Arc::new(peer),
+            peer: Arc::new(Peer { account: Some(Arc::clone(&account)), ..peer }),
             tls,
             account,
             last_failure: LastFailure::default(),
@@ -73,7 +72,7 @@ impl Connection {
     {
         self.authenticate(&self.peer).await;
         let account = Arc::clone(&self.account);
-        let http2 = self.server.http2(account.executor());
+        let http2 = self.server.http2();
         let socket = TokioIo::new(Metered::new(socket, &account));
         let service = service_fn(move |request| Arc::clone(&self).respond(request));
         let mut serving = pin!(http2.serve_connection(socket, service));
@@ -84,7 +83,7 @@ impl Connection {
                 account.drive(serving).await
             }
         };
-        if let Err(error) = ended {
+        if let Some(Err(error)) = ended {
             tracing::debug!(error = &error as &dyn std::error::Error, "a gRPC connection failed");
         }
     }
@@ -93,15 +92,16 @@ impl Connection {
     pub fn respond(
         self: Arc<Self>,
         request: Request<Incoming>,
-    ) -> impl Future<Output = Result<Response<ResponseBody>, Infallible>> + Send {
+    ) -> impl Future<Output = Result<Response<ChargedBody<ResponseBody>>, Infallible>> + Send {
         let arrived = Instant::now();
         let (mut head, body) = request.into_parts();
-        let body = self.account.admit(&mut head, body);
+        let (charge, body) = self.account.admit(&mut head, body, CALL_BYTES);
         let span = self.server.span(&head);
         let responding = async move {
             let headers = Headers::read(&head.headers);
             if let Some(refusal) = headers.check_protocol(&head.method) {
-                return Ok(Box::pin(self.refuse(&head, &headers, refusal)).await);
+                let response = Box::pin(self.refuse(&head, &headers, refusal)).await;
+                return Ok(response.map(|body| ChargedBody::new(body, charge)));
             }
             let timeout = headers.timeout();
             let deadline = timeout.map(|timeout| arrived + timeout);
@@ -110,10 +110,6 @@ impl Connection {
                 let peer = &self.sender(headers.authorization());
                 if headers.authorization().is_some() && !self.account.is_authenticated() {
                     Box::pin(self.authenticate(peer)).await;
-                    // A token that is still unknown may need the state that its message names.
-                    if let Some(request) = body.open_request() {
-                        request.refuse_under_pressure(|| invalid_token().into());
-                    }
                 }
                 let account = &self.account;
                 let call = Call { operations, route, peer, account, headers, timeout, waited };
@@ -126,15 +122,16 @@ impl Connection {
             } else {
                 until(deadline, self.call_generated(head, body)).await.map_err(Refusal::from)
             };
-            Ok(response.unwrap_or_else(|refusal| match refusal {
+            let response = response.unwrap_or_else(|refusal| match refusal {
                 Refusal::Call(failure) => self.last_failure.response(*failure),
                 Refusal::Request(status) => status.into_http(),
-            }))
+            });
+            Ok(response.map(|body| ChargedBody::new(body, charge)))
         };
         responding.instrument(span)
     }
 
-    /// Lifts the connection's memory allowance if the sender has a valid credential.
+    /// Gives the connection its caller's memory, if the sender has a valid credential.
     async fn authenticate(&self, sender: &Peer) {
         if let Some(tls) = &self.tls
             && self.server.admits(sender).await
@@ -180,18 +177,15 @@ impl Connection {
         if let Some(tls) = &self.tls {
             head.extensions.insert(tls.clone());
         }
-        let body = Reframed::new(body, Arc::clone(&self.account), self.server.generated_bytes_max);
+        let body = Reframed::new(body, &self.account, self.server.generated_bytes_max);
         let responding = self.server.generated.clone().oneshot(Request::from_parts(head, body));
+        let account = Arc::clone(&self.account);
         Box::pin(async move {
+            account.room().await;
             let Ok(response) = responding.await;
             Ok(response.map(ResponseBody::from))
         })
     }
-}
-
-/// The status of a call whose message was not read to its end.
-fn invalid_token() -> Status {
-    with_reason(ErrorReason::InvalidCredential, "the token is invalid or has expired")
 }
 
 /// Cancels `work` at the caller's deadline. The pipeline's own deadline is earlier, so this mainly

@@ -65,6 +65,11 @@ impl Deframer {
         self.len
     }
 
+    /// Returns the length of the bytes that are not part of a returned message yet.
+    pub(crate) fn buffered_len(&self) -> usize {
+        self.chunk.len() + self.partial.len()
+    }
+
     /// Checks that the body may end here, after [`Self::pop`] has returned `None`.
     pub(crate) fn finish(&self) -> Result<(), FrameError> {
         let is_complete = self.len.is_none() && self.partial.is_empty();

@@ -23,6 +23,9 @@ use crate::response::{EncodedResponse, ResponseBody};
 use crate::status::status;
 use crate::stream;
 
+/// What a server stream reads ahead: a thousand audit records, or some chunks of a snapshot.
+const READ_AHEAD_BYTES: usize = 1 << 20;
+
 type Outcome = Result<(RequestId, ResponseBody), Refusal>;
 type Running<'a> = BoxFuture<'a, Outcome>;
 
@@ -143,7 +146,7 @@ impl Call<'_> {
 
 fn typed<'a, R: Rpc>(call: &'a Call<'a>, body: RequestBody) -> Running<'a> {
     Box::pin(async move {
-        let request: R = single(body, call.account, call.timeout).await?;
+        let (request, _read): (R, _) = single(body, call.account, call.timeout).await?;
         let (id, response) = call.operations.call(call.context(), request).await?;
         Ok((id, ResponseBody::unary(&response)))
     })
@@ -151,22 +154,31 @@ fn typed<'a, R: Rpc>(call: &'a Call<'a>, body: RequestBody) -> Running<'a> {
 
 fn crypto_stream<'a>(call: &'a Call<'a>, body: RequestBody) -> Running<'a> {
     Box::pin(async move {
-        let messages = Messages::new(body, Arc::clone(call.account));
+        call.account.room().await;
+        let messages = Messages::new(body, call.account);
         let opened = stream::open(call.operations, call.context(), messages).await;
         opened.map(|(id, driver)| (id, ResponseBody::stream(driver))).map_err(Refusal::from)
     })
 }
 
 async fn unary(call: &Call<'_>, rpc: &EncodedRpc, body: RequestBody) -> Outcome {
-    let EncodedRequest(request) = single(body, call.account, call.timeout).await?;
+    let (EncodedRequest(request), _read) = single(body, call.account, call.timeout).await?;
     let running = rpc.call(call.operations, call.context(), request).map_err(malformed)?;
     let (id, response) = running.await?;
     Ok((id, ResponseBody::unary(&EncodedResponse(response))))
 }
 
 async fn server_stream(call: &Call<'_>, rpc: &EncodedStreamRpc, body: RequestBody) -> Outcome {
-    let EncodedRequest(request) = single(body, call.account, call.timeout).await?;
+    let (EncodedRequest(request), mut charge) = single(body, call.account, call.timeout).await?;
+    // Every client watches the topology, and that stream reads nothing ahead.
+    if rpc.method != method::WATCH_TOPOLOGY {
+        charge.grow(READ_AHEAD_BYTES);
+    }
     let opening = rpc.open(call.operations, call.context(), request).map_err(malformed)?;
     let (id, responses) = opening.await?;
-    Ok((id, ResponseBody::stream(responses.map_ok(EncodedResponse).map_err(status))))
+    let responses = responses.map_ok(move |response| {
+        let _held_by_the_stream = &charge;
+        EncodedResponse(response)
+    });
+    Ok((id, ResponseBody::stream(responses.map_err(status))))
 }

@@ -14,7 +14,9 @@ use prost::{DecodeError, Message};
 use tokio::time::{Sleep, sleep};
 use tonic::codegen::StdError;
 use tonic::{Code, Status};
-use twinkeep_net::budget::{Account, RequestBody, Reservation, SMALL_MESSAGE_BYTES, attach};
+use twinkeep_net::budget::{
+    Account, Charge, RequestBody, Reservation, SMALL_MESSAGE_BYTES, attach,
+};
 use twinkeep_pipeline::limits::{DEADLINE_MAX, REQUEST_BYTES_MAX};
 
 use crate::frame::{self, Deframer, FrameError};
@@ -45,18 +47,19 @@ impl Decode for EncodedRequest {
     }
 }
 
-/// Reads the request of an RPC that takes one message. The caller enforces the call's `timeout`.
+/// Reads the request of an RPC that takes one message, and waits for room for its response. Returns
+/// the message and its charge. The caller enforces the call's `timeout`.
 pub(crate) async fn single<T: Decode>(
     body: RequestBody,
-    account: &Account,
+    account: &Arc<Account>,
     timeout: Option<Duration>,
-) -> Result<T, Status> {
-    let (mut reader, mut first, mut timer) = (Reader::new(body), None, Timer::default());
+) -> Result<(T, Charge), Status> {
+    let (mut reader, mut first, mut timer) = (Reader::new(body, account), None, Timer::default());
     let reading = poll_fn(|context| {
         loop {
             // A second message gets no memory.
             let bytes_max = if first.is_some() { 0 } else { REQUEST_BYTES_MAX };
-            let Poll::Ready(next) = reader.poll_message(account, bytes_max, context) else {
+            let Poll::Ready(next) = reader.poll_message(bytes_max, context) else {
                 if timeout.is_some_and(|timeout| timeout <= RECEIVE_TIMEOUT) {
                     return Poll::Pending;
                 }
@@ -79,19 +82,31 @@ pub(crate) async fn single<T: Decode>(
             });
         }
     });
-    T::from_frame(reading.await?).map_err(malformed)
+    let message = reading.await?;
+    let Reader { body, read, .. } = reader;
+    drop(body);
+    account.room().await;
+    Ok((T::from_frame(message).map_err(malformed)?, read))
 }
 
 /// The messages of a request. It must not be polled after its end or an error.
 pub(crate) struct Messages<T, B = RequestBody> {
     reader: Reader<B>,
-    account: Arc<Account>,
     message: PhantomData<fn() -> T>,
 }
 
 impl<T, B> Messages<T, B> {
-    pub(crate) fn new(body: B, account: Arc<Account>) -> Self {
-        Self { reader: Reader::new(body), account, message: PhantomData }
+    pub(crate) fn new(body: B, account: &Arc<Account>) -> Self {
+        Self { reader: Reader::new(body, account), message: PhantomData }
+    }
+
+    pub(crate) const fn account(&self) -> &Arc<Account> {
+        self.reader.read.account()
+    }
+
+    /// Stops charging the messages that have been returned.
+    pub(crate) fn release(&mut self) {
+        self.reader.release();
     }
 }
 
@@ -103,9 +118,9 @@ where
     type Item = Result<T, Status>;
 
     fn poll_next(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
-        let Self { reader, account, .. } = self.get_mut();
-        reader
-            .poll_message(account, REQUEST_BYTES_MAX, context)
+        self.get_mut()
+            .reader
+            .poll_message(REQUEST_BYTES_MAX, context)
             .map(|next| Some(next?.and_then(|message| T::from_frame(message).map_err(malformed))))
     }
 }
@@ -115,15 +130,14 @@ where
 pub(crate) struct Reframed {
     /// `None` after the end or an error.
     reader: Option<Reader<RequestBody>>,
-    account: Arc<Account>,
     bytes_max: usize,
     /// The message whose prefix was yielded last.
     message: Option<Bytes>,
 }
 
 impl Reframed {
-    pub(crate) fn new(body: RequestBody, account: Arc<Account>, bytes_max: usize) -> Self {
-        Self { reader: Some(Reader::new(body)), account, bytes_max, message: None }
+    pub(crate) fn new(body: RequestBody, account: &Arc<Account>, bytes_max: usize) -> Self {
+        Self { reader: Some(Reader::new(body, account)), bytes_max, message: None }
     }
 }
 
@@ -140,7 +154,8 @@ impl Body for Reframed {
             return Poll::Ready(Some(Ok(Frame::data(message))));
         }
         let Some(reader) = &mut this.reader else { return Poll::Ready(None) };
-        let next = ready!(reader.poll_message(&this.account, this.bytes_max, context));
+        reader.release();
+        let next = ready!(reader.poll_message(this.bytes_max, context));
         if !matches!(next, Some(Ok(_))) {
             this.reader = None;
         }
@@ -156,6 +171,8 @@ struct Reader<B> {
     body: B,
     frames: Deframer,
     large: Option<Box<LargeMessage>>,
+    /// The bytes that have been taken from the body, and not released.
+    read: Charge,
 }
 
 /// An incomplete message that needs a reservation. Its stream is not read until it has one.
@@ -165,15 +182,18 @@ struct LargeMessage {
 }
 
 impl<B> Reader<B> {
-    fn new(body: B) -> Self {
-        Self { body, frames: Deframer::default(), large: None }
+    fn new(body: B, account: &Arc<Account>) -> Self {
+        Self { body, frames: Deframer::default(), large: None, read: account.charge(0) }
+    }
+
+    fn release(&mut self) {
+        self.read.resize(self.frames.buffered_len());
     }
 }
 
 impl<B: Body<Data = Bytes, Error: Into<StdError>> + Unpin> Reader<B> {
     fn poll_message(
         &mut self,
-        account: &Account,
         bytes_max: usize,
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Bytes, Status>>> {
@@ -189,13 +209,11 @@ impl<B: Body<Data = Bytes, Error: Into<StdError>> + Unpin> Reader<B> {
             if self.body.is_end_stream() {
                 break;
             }
-            // The socket limits a connection that is not authenticated.
             if let Some(len) = self.frames.awaited_len()
                 && len > SMALL_MESSAGE_BYTES
-                && account.is_authenticated()
             {
                 let large = self.large.get_or_insert_with(|| {
-                    let reservation = maybe_done(account.reserve(len));
+                    let reservation = maybe_done(self.read.account().reserve(len));
                     Box::new(LargeMessage { reservation, stall: Timer::default() })
                 });
                 ready!(large.reservation.poll_unpin(context));
@@ -206,7 +224,9 @@ impl<B: Body<Data = Bytes, Error: Into<StdError>> + Unpin> Reader<B> {
                         large.stall = Timer::default();
                     }
                     // gRPC defines no trailers for a request.
-                    self.frames.push(frame.into_data().unwrap_or_default());
+                    let chunk = frame.into_data().unwrap_or_default();
+                    self.read.grow(chunk.len());
+                    self.frames.push(chunk);
                 }
                 (Poll::Ready(Some(Err(error))), _) => {
                     let status = Status::from_error(error.into());
@@ -281,7 +301,7 @@ mod tests {
     }
 
     fn messages_of(body: tonic::body::Body) -> Messages<Bytes, tonic::body::Body> {
-        Messages::new(body, Budget::for_callers().account(None, 0))
+        Messages::new(body, &Budget::new(usize::MAX >> 8, REQUEST_BYTES_MAX).account(None))
     }
 
     fn read(messages: impl Stream<Item = Result<Bytes, Status>> + Unpin) -> Outcome {
@@ -324,17 +344,17 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn large_message_waits_for_room_which_a_stalled_message_gives_up() {
-        let account = Budget::new(REQUEST_BYTES_MAX, REQUEST_BYTES_MAX).account(None, 0);
+        let account = Budget::new(REQUEST_BYTES_MAX, REQUEST_BYTES_MAX).account(None);
         let start = Frame::data(Bytes::copy_from_slice(&frame::prefix(REQUEST_BYTES_MAX)));
         let stalled =
             StreamBody::new(stream::iter([Ok::<_, Status>(start)]).chain(stream::pending()));
-        let mut stalled = Messages::<Bytes, _>::new(stalled, Arc::clone(&account));
+        let mut stalled = Messages::<Bytes, _>::new(stalled, &account);
         assert!(stalled.next().now_or_never().is_none());
 
         let [mut small, mut large] = [SMALL_MESSAGE_BYTES / 2, SMALL_MESSAGE_BYTES].map(|len| {
             let mut wire = Vec::new();
             vec![0_u8; len].append_to(&mut wire);
-            Messages::<Bytes, _>::new(body(&wire, 16 << 10, None), Arc::clone(&account))
+            Messages::<Bytes, _>::new(body(&wire, 16 << 10, None), &account)
         });
         small.next().now_or_never().unwrap().unwrap().unwrap();
         assert!(large.next().now_or_never().is_none());

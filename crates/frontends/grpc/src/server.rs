@@ -9,7 +9,7 @@ use futures::future::BoxFuture;
 use http::request::Parts;
 use http::{Request, Response};
 use hyper::server::conn::http2;
-use hyper_util::rt::TokioTimer;
+use hyper_util::rt::{TokioExecutor, TokioTimer};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tonic::body::Body;
@@ -20,7 +20,7 @@ use tower::Service;
 use tracing::Span;
 use twinkeep_api::Operations;
 use twinkeep_core::credential::BEARER_BYTES_MAX;
-use twinkeep_net::budget::{Budget, Executor};
+use twinkeep_net::budget::Budget;
 use twinkeep_net::{Incoming, http2 as limits};
 use twinkeep_pipeline::Peer;
 
@@ -65,8 +65,8 @@ impl Server {
     #[must_use]
     pub fn for_callers(operations: Arc<Operations>) -> Self {
         Self {
+            budget: Budget::for_callers(operations.gate().ledger()),
             api: Some((operations, handler::routes())),
-            budget: Budget::for_callers(),
             ..Self::for_peers(Routes::default(), ADDED_MESSAGE_BYTES_MAX)
         }
     }
@@ -161,7 +161,7 @@ impl Server {
         }
     }
 
-    pub(crate) fn http2(&self, executor: Executor) -> http2::Builder<Executor> {
+    pub(crate) fn http2(&self) -> http2::Builder<TokioExecutor> {
         let (streams_max, metadata_bytes_max, window_bytes) = match self.api {
             Some(_) => (CONNECTION_CALLS_MAX, METADATA_BYTES_MAX, WINDOW_BYTES),
             None => (PEER_STREAMS_MAX, PEER_METADATA_BYTES_MAX, PEER_WINDOW_BYTES),
@@ -170,7 +170,7 @@ impl Server {
             Some(_) => limits::CONNECTION_WINDOW_BYTES,
             None => limits::PEER_CONNECTION_WINDOW_BYTES,
         };
-        let mut http2 = http2::Builder::new(executor);
+        let mut http2 = http2::Builder::new(TokioExecutor::new());
         http2
             .timer(TokioTimer::new())
             .keep_alive_interval(limits::PING_INTERVAL)

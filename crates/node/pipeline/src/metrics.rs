@@ -7,9 +7,12 @@
 //! Handles are made once and kept: to count costs an atomic addition, no lookup and no allocation.
 //! Without a recorder in the process they count nothing.
 
+use std::sync::Arc;
+
 use metrics::{
     Counter, Gauge, counter, describe_counter, describe_gauge, describe_histogram, gauge,
 };
+use twinkeep_net::budget::{Event, Ledger, Limit};
 
 /// Calls, and items of batches, that have ended.
 pub const OPERATIONS_TOTAL: &str = "twinkeep_api_operations_total";
@@ -39,6 +42,10 @@ pub const SCAN_WAIT_SECONDS: &str = "twinkeep_api_scan_wait_seconds";
 pub const OPEN_STREAMS: &str = "twinkeep_api_open_streams";
 /// Messages of crypto streams that were taken in and not answered yet.
 pub const IN_FLIGHT_MESSAGES: &str = "twinkeep_api_in_flight_messages";
+/// Memory that requests and unsent responses hold.
+pub const CALL_MEMORY_BYTES: &str = "twinkeep_api_call_memory_bytes";
+/// Connections that were closed for the memory that they held.
+pub const EVICTED_CONNECTIONS_TOTAL: &str = "twinkeep_api_evicted_connections_total";
 /// Objects in HSMs that belong to no key.
 pub const ORPHAN_OBJECTS: &str = "twinkeep_api_orphan_objects";
 /// Dependencies whose latest check failed.
@@ -235,6 +242,27 @@ pub fn describe() {
     );
     describe_gauge!(OPEN_STREAMS, "Open crypto streams");
     describe_gauge!(IN_FLIGHT_MESSAGES, "Crypto stream messages in flight");
+    describe_gauge!(
+        CALL_MEMORY_BYTES,
+        "Memory that requests and unsent responses hold on the gRPC and HTTPS ports; at most 512 \
+         MiB"
+    );
+    describe_counter!(
+        EVICTED_CONNECTIONS_TOTAL,
+        "Connections that the node closed for their memory, by `limit`: `stalled`, \
+         `unauthenticated`, `caller`, `instance` or `node`. The log names the caller"
+    );
+}
+
+/// Returns a memory ledger that updates its metrics.
+#[expect(clippy::cast_precision_loss, reason = "no node holds 2^52 bytes")]
+pub(crate) fn ledger() -> Arc<Ledger> {
+    let held = gauge!(CALL_MEMORY_BYTES);
+    let evicted = Limit::ALL.map(|one| counter!(EVICTED_CONNECTIONS_TOTAL, "limit" => one.name()));
+    Ledger::new(move |event| match event {
+        Event::Held(bytes) => held.set(bytes as f64),
+        Event::Closed(limit) => evicted[limit as usize].increment(1),
+    })
 }
 
 /// Counts what a cache does. Clones count together.

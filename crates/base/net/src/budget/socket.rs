@@ -1,48 +1,39 @@
-//! Limits what is read from a connection.
+//! Limits what is read from a connection, and charges the frames that wait in h2.
 
 use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::task::{Context, Poll, ready};
-use std::time::Duration;
 
-use futures::FutureExt as _;
-use futures::future::{BoxFuture, MaybeDone, maybe_done};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use tokio::sync::OwnedSemaphorePermit;
-use tokio::time::{Sleep, sleep};
 
+use super::backlog::{Backlog, FRAME_BYTES};
 use super::frames::Frames;
-use super::{ALLOWANCE_BYTES, Account, SLOT_BYTES};
-use crate::ConnectInfo;
-use crate::acceptor::permit;
+use super::{Account, Charge};
 use crate::http2::BURST_BYTES;
 
 /// Most bytes that an unauthenticated connection reads, besides the rest of a DATA frame, before
-/// its new requests are counted. A request can take a hundred times more memory than it took on the
+/// its new requests are charged. A request can take a hundred times more memory than it took on the
 /// wire.
 const STEP_BYTES: usize = 256;
-/// How long an unauthenticated connection may be over its allowance, with or without a slot.
-pub(super) const EXCESS_TIMEOUT: Duration = Duration::from_secs(10);
+/// The most memory that a request's trailers can take. No API has them, but h2 keeps them for as
+/// long as their stream, so they are charged for as long as the connection.
+const TRAILER_BYTES: usize = 256 << 10;
+/// One for each stream that a caller may open.
+const TRAILERS_MAX: usize = 128;
 
 /// A socket that is read within its [`Account`]. Its reader must run in [`Account::drive`].
 pub struct Metered<S> {
     inner: S,
-    account: Arc<Account>,
-    excess: Option<Excess>,
     frames: Frames,
+    backlog: Backlog,
+    /// The longest that h2's queue of responses has been.
+    peak_chunks: usize,
+    /// The memory of h2's queues.
+    charge: Charge,
     /// Whether the last write had to wait.
     is_write_blocked: bool,
-}
-
-/// The state of a connection that is over its allowance.
-struct Excess {
-    /// Expires after each half of [`EXCESS_TIMEOUT`].
-    timer: Pin<Box<Sleep>>,
-    is_second_half: bool,
-    slot: MaybeDone<BoxFuture<'static, OwnedSemaphorePermit>>,
-    is_signer_slot: bool,
 }
 
 impl<S> Metered<S> {
@@ -50,61 +41,27 @@ impl<S> Metered<S> {
     pub fn new(inner: S, account: &Arc<Account>) -> Self {
         Self {
             inner,
-            account: Arc::clone(account),
-            excess: None,
             frames: Frames::START,
+            backlog: Backlog::default(),
+            peak_chunks: 0,
+            charge: account.charge(0),
             is_write_blocked: false,
         }
     }
 
-    /// Waits until an unauthenticated connection may read another step.
-    fn poll_room(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        let held_bytes = self.account.held_bytes();
-        if held_bytes <= ALLOWANCE_BYTES {
-            self.excess = None;
-            self.account.set_under_pressure(false);
-        } else {
-            let Account { port, info, .. } = &*self.account;
-            let is_signer_slot = info.as_ref().is_some_and(ConnectInfo::has_named_signer);
-            let slot = || {
-                let slots =
-                    Arc::clone(if is_signer_slot { &port.signer_slots } else { &port.slots });
-                maybe_done(async move { permit(&slots).await }.boxed())
-            };
-            let excess = self.excess.get_or_insert_with(|| Excess {
-                timer: Box::pin(sleep(EXCESS_TIMEOUT / 2)),
-                is_second_half: false,
-                slot: slot(),
-                is_signer_slot,
-            });
-            if excess.is_signer_slot != is_signer_slot
-                && matches!(excess.slot, MaybeDone::Future(_))
-            {
-                (excess.slot, excess.is_signer_slot) = (slot(), is_signer_slot);
-            }
-            while excess.timer.poll_unpin(context).is_ready() {
-                if std::mem::replace(&mut excess.is_second_half, true) {
-                    let why = "an unauthenticated connection exceeded its memory allowance";
-                    return Poll::Ready(Err(io::Error::new(io::ErrorKind::QuotaExceeded, why)));
-                }
-                let deadline = excess.timer.deadline() + EXCESS_TIMEOUT / 2;
-                excess.timer.as_mut().reset(deadline);
-            }
-            let is_full = held_bytes > SLOT_BYTES;
-            self.account.set_under_pressure(is_full || excess.is_second_half);
-            ready!(excess.slot.poll_unpin(context));
-            if is_full {
-                return Poll::Pending;
-            }
-        }
-        // Responses and resets would pile up for a client that does not read them.
-        if self.is_write_blocked { Poll::Pending } else { Poll::Ready(Ok(())) }
+    fn update_charge(&mut self) {
+        let account = &self.charge.account;
+        self.peak_chunks = self.peak_chunks.max(account.unsent_chunks.load(Relaxed));
+        let bytes = self.backlog.update(&account.reads)
+            + self.peak_chunks * FRAME_BYTES
+            + self.frames.trailers.min(TRAILERS_MAX) * TRAILER_BYTES;
+        self.charge.resize(bytes);
     }
 
     fn note_write<T>(&mut self, written: Poll<T>) -> Poll<T> {
-        if std::mem::replace(&mut self.is_write_blocked, written.is_pending()) && written.is_ready()
-        {
-            self.account.wake_socket();
+        let was_blocked = std::mem::replace(&mut self.is_write_blocked, written.is_pending());
+        if was_blocked && written.is_ready() {
+            self.charge.account.task.wake();
         }
         written
     }
@@ -117,30 +74,35 @@ impl<S: AsyncRead + Unpin> AsyncRead for Metered<S> {
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         let this = self.get_mut();
-        let burst_bytes = this.account.burst_bytes.load(Relaxed);
+        let burst_bytes = this.charge.account.burst_bytes.load(Relaxed);
         if burst_bytes >= BURST_BYTES {
             // The requests that have arrived run first.
             context.waker().wake_by_ref();
             return Poll::Pending;
         }
-        if let Some(info) = this.account.info.as_ref().filter(|info| !info.is_authenticated()) {
-            info.reader().register(context.waker());
+        if burst_bytes == 0 {
+            this.update_charge();
         }
-        if this.account.is_authenticated() {
-            this.excess = None;
-            let before = buffer.filled().len();
-            ready!(Pin::new(&mut this.inner).poll_read(context, buffer))?;
-            this.account.burst_bytes.store(burst_bytes + buffer.filled().len() - before, Relaxed);
-            return Poll::Ready(Ok(()));
+        let Self { inner, frames, backlog, charge, is_write_blocked, .. } = this;
+        let (account, before) = (&charge.account, buffer.filled().len());
+        if account.is_authenticated() {
+            ready!(Pin::new(inner).poll_read(context, buffer))?;
+            account.burst_bytes.store(burst_bytes + buffer.filled().len() - before, Relaxed);
+        } else if *is_write_blocked {
+            // Resets would pile up for a client that does not read them.
+            return Poll::Pending;
+        } else {
+            let len_max = buffer.remaining().min(frames.missing_data() + STEP_BYTES);
+            let mut step = ReadBuf::new(buffer.initialize_unfilled_to(len_max));
+            ready!(Pin::new(inner).poll_read(context, &mut step))?;
+            let len = step.filled().len();
+            buffer.advance(len);
+            account.burst_bytes.store(BURST_BYTES, Relaxed);
         }
-        ready!(this.poll_room(context))?;
-        let len_max = buffer.remaining().min(this.frames.missing_data() + STEP_BYTES);
-        let mut step = ReadBuf::new(buffer.initialize_unfilled_to(len_max));
-        ready!(Pin::new(&mut this.inner).poll_read(context, &mut step))?;
-        let len = step.filled().len();
-        this.frames.follow(step.filled());
-        buffer.advance(len);
-        this.account.burst_bytes.store(BURST_BYTES, Relaxed);
+        if account.is_charged() {
+            let read = &buffer.filled()[before..];
+            backlog.receive(read.len(), frames.follow(read));
+        }
         Poll::Ready(Ok(()))
     }
 }

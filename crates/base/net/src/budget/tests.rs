@@ -1,79 +1,73 @@
 use std::convert::Infallible;
-use std::io::{self, ErrorKind};
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use bytes::Bytes;
+use bytes::{Buf as _, Bytes};
 use futures::channel::mpsc;
-use futures::{StreamExt as _, stream};
-use http_body_util::{BodyExt as _, StreamBody};
+use futures::future::pending;
+use futures::{FutureExt as _, StreamExt as _, stream};
+use http_body_util::{BodyExt as _, Full, StreamBody};
 use hyper::body::{Body, Frame};
+use parking_lot::Mutex;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, duplex};
-use tokio::task::JoinHandle;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, advance, sleep, timeout};
 
-use super::request::REFUSABLE_BYTES;
-use super::socket::EXCESS_TIMEOUT;
+use super::account::{STALL_TIMEOUT, STALLED_BYTES, UNSENT_BYTES_MAX, UNSENT_BYTES_MIN};
+use super::backlog::{Backlog, Data, FRAME_BYTES, Reads};
+use super::ledger::{CALLER, INSTANCE, NODE_BYTES_MAX, UNKNOWN};
 use super::*;
+use crate::ConnectInfo;
 
 const MIB: usize = 1 << 20;
-const MOMENT: Duration = Duration::from_millis(1);
 
-fn unauthenticated(budget: &Budget) -> Arc<Account> {
-    budget.account(Some(ConnectInfo::unauthenticated()), 4096)
+/// A port, and what its ledger has reported.
+struct Port {
+    budget: Budget,
+    events: Arc<Mutex<Vec<Event>>>,
 }
 
-type Chunk = Result<Frame<Bytes>, Infallible>;
-
-/// An HTTP/2 request whose body does not end.
-struct Upload {
-    sender: mpsc::UnboundedSender<Chunk>,
-    body: RequestBody<StreamBody<mpsc::UnboundedReceiver<Chunk>>>,
-}
-
-impl Upload {
-    fn new(account: &Arc<Account>) -> Self {
-        let (sender, chunks) = mpsc::unbounded();
-        let (mut head, ()) = http::Request::new(()).into_parts();
-        head.version = http::Version::HTTP_2;
-        Self { sender, body: account.admit(&mut head, StreamBody::new(chunks)) }
+impl Port {
+    fn new() -> Self {
+        let events = Arc::new(Mutex::new(Vec::new()));
+        let log = Arc::clone(&events);
+        let ledger = Ledger::new(move |event| log.lock().push(event));
+        Self { budget: Budget::for_callers(&ledger), events }
     }
 
-    fn request(&self) -> &OpenRequest {
-        self.body.open_request().unwrap()
+    fn unknown(&self) -> Arc<Account> {
+        self.budget.account(Some(ConnectInfo::unauthenticated()))
     }
 
-    /// Receives `len` bytes of the body, and then waits for more until the socket fails.
-    fn receive(&self, account: &Arc<Account>, len: usize) -> JoinHandle<io::Result<()>> {
-        let (account, sender) = (Arc::clone(account), self.sender.clone());
-        tokio::spawn(async move {
-            let (silent, _open) = duplex(1);
-            let wire = tokio::io::repeat(0).take(len as u64).chain(silent);
-            let (mut socket, mut buffer) = (Metered::new(wire, &account), [0; 512]);
-            let reading = async {
-                loop {
-                    let len = socket.read(&mut buffer).await?;
-                    let _ = sender.unbounded_send(Ok(Frame::data(buffer[..len].to_vec().into())));
-                }
-            };
-            account.drive(reading).await
-        })
+    fn connect(&self, caller: &str, instance: u64) -> Arc<Account> {
+        let account = self.budget.account(None);
+        account.set_owner(&caller.parse().unwrap(), instance);
+        account
+    }
+
+    fn closed(&self) -> Vec<Limit> {
+        let limit = |event: &Event| if let Event::Closed(one) = event { Some(*one) } else { None };
+        self.events.lock().iter().filter_map(limit).collect()
+    }
+
+    fn assert_empty(&self) {
+        assert_eq!(self.events.lock().last(), Some(&Event::Held(0)));
     }
 }
 
-/// As [`Upload::receive`], for a request that stays open and unread.
-fn receive(account: &Arc<Account>, len: usize) -> JoinHandle<io::Result<()>> {
-    let upload = Upload::new(account);
-    let receiving = upload.receive(account, len);
-    tokio::spawn(async move {
-        let _open = upload;
-        receiving.await.unwrap()
-    })
+/// Returns a response that hyper has passed to h2.
+fn unsent(account: &Arc<Account>, len: usize) -> Chunk {
+    let mut body = ChargedBody::new(Full::new(Bytes::from(vec![0; len])), account.charge(0));
+    body.frame().now_or_never().unwrap().unwrap().unwrap().into_data().ok().unwrap()
+}
+
+fn is_closed(charge: &Charge) -> bool {
+    charge.account().drive(async {}).now_or_never().unwrap().is_none()
 }
 
 #[test]
 fn connection_cannot_reserve_more_than_its_share_nor_a_port_more_than_its_budget() {
     let budget = Budget::new(3 * MIB, 2 * MIB);
-    let [first, second] = [(); 2].map(|()| budget.account(None, 0));
+    let [first, second] = [(); 2].map(|()| budget.account(None));
     let message = attach("text".into(), first.reserve(2 * MIB).now_or_never().unwrap());
     assert!(first.reserve(1).now_or_never().is_none());
     assert!(second.reserve(MIB).now_or_never().is_some());
@@ -84,53 +78,153 @@ fn connection_cannot_reserve_more_than_its_share_nor_a_port_more_than_its_budget
     assert!(second.reserve(usize::MAX).now_or_never().is_some());
 }
 
-#[tokio::test(start_paused = true)]
-async fn unauthenticated_connections_share_a_few_slots_until_their_deadline() {
-    let (budget, started) = (Budget::for_callers(), Instant::now());
-    let accounts: Vec<_> = (0..2 * SLOTS).map(|_| unauthenticated(&budget)).collect();
-    let readers: Vec<_> = accounts.iter().map(|account| receive(account, MIB)).collect();
-    let modest = receive(&unauthenticated(&budget), ALLOWANCE_BYTES);
-    sleep(MOMENT).await;
-    let mut held: Vec<_> = accounts.iter().map(|account| account.held_bytes()).collect();
-    held.sort_unstable();
-    assert!(held[SLOTS - 1] < ALLOWANCE_BYTES + 1024 && held[SLOTS] == MIB, "{held:?}");
-    for reader in readers {
-        assert_eq!(reader.await.unwrap().unwrap_err().kind(), ErrorKind::QuotaExceeded);
+#[test]
+fn stalled_messages_delay_no_other_caller_or_instance() {
+    let port = Port::new();
+    let reserve =
+        |account: Arc<Account>| Some((account.reserve(16 * MIB).now_or_never()?, account));
+    let fill = |caller| (0..20).map_while(|_| reserve(port.connect(caller, 1))).collect::<Vec<_>>();
+    let strangers: Vec<_> = (0..20).map(|_| reserve(port.unknown()).unwrap()).collect();
+    let held = ["first", "second", "third"].map(fill);
+    assert_eq!(held.each_ref().map(Vec::len), [2, 2, 0]);
+    assert!(reserve(port.connect("other", 2)).is_some());
+    drop(strangers);
+}
+
+#[test]
+fn small_calls_do_not_reach_the_ledger() {
+    let port = Port::new();
+    let account = port.connect("app", 1);
+    port.events.lock().clear();
+    for _ in 0..100 {
+        account.room().now_or_never().unwrap();
+        drop((account.charge(4096), unsent(&account, 1024)));
     }
-    assert_eq!(started.elapsed().as_secs(), EXCESS_TIMEOUT.as_secs());
-    assert!(!modest.is_finished());
-    assert_eq!(budget.slots.available_permits(), SLOTS);
+    assert_eq!(*port.events.lock(), []);
+}
+
+#[test]
+fn calls_wait_for_unread_responses_of_their_own_connection_only() {
+    let port = Port::new();
+    let [first, second] = [(); 2].map(|()| port.connect("app", 1));
+    let mut response = unsent(&first, UNSENT_BYTES_MAX);
+    let mut waiting = Box::pin(first.room());
+    response.advance(UNSENT_BYTES_MAX - 1);
+    assert!((&mut waiting).now_or_never().is_none());
+    assert!(second.room().now_or_never().is_some());
+    drop(response);
+    assert!(waiting.now_or_never().is_some());
+    port.assert_empty();
+}
+
+#[test]
+fn owner_that_is_short_of_memory_gets_one_large_response_at_a_time() {
+    for (caller, instance, bytes, waits) in [
+        ("app", 1, CALLER.short, true),
+        ("neighbour", 1, CALLER.short, false),
+        ("neighbour", 1, INSTANCE.short, true),
+        ("other", 2, CALLER.max, false),
+    ] {
+        let port = Port::new();
+        let (account, _held) =
+            (port.connect("app", 1), port.connect(caller, instance).charge(bytes));
+        account.room().now_or_never().unwrap();
+        let _response = unsent(&account, UNSENT_BYTES_MIN);
+        assert_eq!(account.room().now_or_never().is_none(), waits, "{caller}");
+    }
+}
+
+#[test]
+fn batches_wait_for_expected_responses_and_single_calls_do_not() {
+    let account = Port::new().connect("app", 1);
+    let running = account.expect_response(UNSENT_BYTES_MAX).now_or_never().unwrap();
+    let mut waiting = Box::pin(account.expect_response(1));
+    assert!((&mut waiting).now_or_never().is_none());
+    assert!(account.room().now_or_never().is_some());
+    drop(running);
+    assert!(waiting.now_or_never().is_some());
+}
+
+#[test]
+fn each_limit_closes_the_largest_connection_of_the_largest_holder() {
+    let (port, mut held) = (Port::new(), Vec::new());
+    let mut hold = |caller, instance, mib| {
+        held.push(port.connect(caller, instance).charge(mib * MIB));
+        held.iter().enumerate().filter(|(_, one)| is_closed(one)).map(|(at, _)| at).collect()
+    };
+    assert_eq!([CALLER.max, INSTANCE.max, NODE_BYTES_MAX], [320, 384, 512].map(|mib| mib * MIB));
+    let steps: [(_, _, _, &[usize]); 9] = [
+        ("other", 2, 125, &[]),
+        ("greedy", 1, 120, &[]),
+        ("greedy", 1, 110, &[]),
+        ("greedy", 1, 100, &[1]),
+        ("neighbour", 1, 170, &[1]),
+        ("neighbour", 1, 5, &[1, 2]),
+        ("third", 3, 100, &[1, 2]),
+        ("third", 3, 20, &[1, 2, 4]),
+        ("greedy", 1, 1, &[1, 2, 4]),
+    ];
+    for (caller, instance, mib, expected) in steps {
+        let closed: Vec<_> = hold(caller, instance, mib);
+        assert_eq!(closed, expected);
+    }
+    assert_eq!(port.closed(), [Limit::Caller, Limit::Instance, Limit::Node]);
+    assert!(held[1].account().room().now_or_never().is_none());
+    drop(held);
+    port.assert_empty();
 }
 
 #[tokio::test(start_paused = true)]
-async fn connection_that_outgrows_its_slot_is_not_read_until_its_deadline() {
-    let (account, started) = (unauthenticated(&Budget::for_callers()), Instant::now());
-    let reader = receive(&account, 2 * SLOT_BYTES);
-    sleep(EXCESS_TIMEOUT - MOMENT).await;
-    assert!((SLOT_BYTES..SLOT_BYTES + 1024).contains(&account.held_bytes()));
-    reader.await.unwrap().unwrap_err();
-    assert_eq!(started.elapsed().as_secs(), EXCESS_TIMEOUT.as_secs());
+async fn flood_without_credentials_loses_its_own_connections_to_large_first_calls() {
+    let port = Port::new();
+    let flood: Vec<_> = (0..UNKNOWN.max / MIB).map(|_| port.unknown().charge(MIB)).collect();
+    advance(Duration::from_secs(1)).await;
+    let first_calls = port.unknown().charge(48 * MIB);
+    assert_eq!(port.closed(), [Limit::Unauthenticated; 48]);
+    first_calls.account().set_owner(&"app".parse().unwrap(), 1);
+    advance(Duration::from_secs(1)).await;
+    let more = port.unknown().charge(48 * MIB);
+    assert!(!is_closed(&first_calls) && port.closed().len() == 48);
+    drop((flood, first_calls, more));
+    port.assert_empty();
 }
 
 #[tokio::test(start_paused = true)]
-async fn waiting_connection_resumes_when_it_is_authenticated_or_its_requests_end() {
-    let budget = Budget::for_callers();
-    let _all_slots = budget.slots.try_acquire_many(SLOTS as u32).unwrap();
-    let [first, second] = [(); 2].map(|()| unauthenticated(&budget));
-    let (request, len) = (Upload::new(&second), 3 * ALLOWANCE_BYTES / 2);
-    let readers = [receive(&first, len), request.receive(&second, len)];
-    sleep(MOMENT).await;
-    assert!(first.held_bytes() > ALLOWANCE_BYTES && second.held_bytes() > ALLOWANCE_BYTES);
-    first.info.as_ref().unwrap().set_authenticated();
-    drop(request);
-    sleep(2 * EXCESS_TIMEOUT).await;
-    assert!(!readers.iter().any(JoinHandle::is_finished));
-    assert_eq!(second.held_bytes(), 0);
+async fn stalled_reader_is_closed_but_not_a_slow_reader_or_one_paused_stream() {
+    for (len, other_bytes, reads, is_closed) in [
+        (STALLED_BYTES, 0, false, true),
+        (STALLED_BYTES, 0, true, false),
+        (MIB, 0, false, false),
+        (MIB, CALLER.short, false, true),
+    ] {
+        let port = Port::new();
+        let (account, _held) = (port.connect("app", 1), port.connect("app", 1).charge(other_bytes));
+        let mut response = unsent(&account, len);
+        let client = async {
+            loop {
+                sleep(STALL_TIMEOUT / 3).await;
+                response.advance(reads.into());
+            }
+        };
+        let started = Instant::now();
+        let ended: Result<Option<()>, _> = timeout(10 * STALL_TIMEOUT, account.drive(client)).await;
+        assert_eq!(ended.is_ok(), is_closed);
+        assert_eq!(started.elapsed() < 2 * STALL_TIMEOUT, is_closed);
+        assert_eq!(port.closed().contains(&Limit::Stalled), is_closed);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn peer_is_never_closed_or_paused() {
+    let account = Budget::new(MIB, MIB).account(None);
+    let _held = (account.charge(2 * NODE_BYTES_MAX), unsent(&account, UNSENT_BYTES_MAX));
+    account.room().now_or_never().unwrap();
+    timeout(10 * STALL_TIMEOUT, account.drive(pending::<()>())).await.unwrap_err();
 }
 
 #[tokio::test(start_paused = true)]
 async fn unauthenticated_client_that_does_not_read_is_not_read() {
-    let account = unauthenticated(&Budget::for_callers());
+    let account = Port::new().unknown();
     let (mut client, socket) = duplex(1);
     let mut socket = Metered::new(socket, &account);
     client.write_u8(7).await.unwrap();
@@ -138,103 +232,55 @@ async fn unauthenticated_client_that_does_not_read_is_not_read() {
     assert!(account.drive(socket.read_u8()).now_or_never().is_none());
     client.read_u8().await.unwrap();
     socket.write_all(b"b").await.unwrap();
-    assert_eq!(account.drive(socket.read_u8()).await.unwrap(), 7);
-}
-
-#[tokio::test(start_paused = true)]
-async fn small_frames_leave_their_queue_at_once_and_cost_only_their_bytes() {
-    let account = unauthenticated(&Budget::for_callers());
-    let (mut upload, buffer) = (Upload::new(&account), Bytes::from(vec![7; 7000]));
-    for at in 0..buffer.len() {
-        upload.sender.unbounded_send(Ok(Frame::data(buffer.slice(at..=at)))).unwrap();
-    }
-    account.drive(async {}).await;
-    assert!(buffer.is_unique());
-    assert_eq!(account.held_bytes(), buffer.len());
-    account.info.as_ref().unwrap().set_authenticated();
-    upload.sender.unbounded_send(Ok(Frame::data("end".into()))).unwrap();
-    drop(upload.sender);
-    let whole = (&mut upload.body).collect().await.unwrap().to_bytes();
-    assert_eq!(whole, [&buffer[..], b"end"].concat());
-}
-
-#[tokio::test(start_paused = true)]
-async fn waiting_connection_gets_another_slot_when_it_names_a_signer() {
-    let budget = Budget::for_callers();
-    let _all_slots = budget.slots.try_acquire_many(SLOTS as u32).unwrap();
-    let account = unauthenticated(&budget);
-    let _reader = receive(&account, MIB);
-    sleep(MOMENT).await;
-    assert!(account.held_bytes() < MIB);
-    account.info.as_ref().unwrap().set_named_signer();
-    sleep(MOMENT).await;
-    assert_eq!(account.held_bytes(), MIB);
-}
-
-#[tokio::test(start_paused = true)]
-async fn discarded_body_needs_no_slot_while_another_request_is_open() {
-    let budget = Budget::for_callers();
-    let _all_slots = budget.slots.try_acquire_many(SLOTS as u32).unwrap();
-    let account = unauthenticated(&budget);
-    let (mut upload, _other) = (Upload::new(&account), Upload::new(&account));
-    let _reader = upload.receive(&account, 2 * SLOT_BYTES);
-    sleep(MOMENT).await;
-    upload.request().discard_body();
-    let mut drained = 0;
-    while drained < 2 * SLOT_BYTES {
-        drained += upload.body.frame().await.unwrap().unwrap().into_data().unwrap().len();
-    }
-    assert_eq!(account.held_bytes(), 0);
-}
-
-#[tokio::test(start_paused = true)]
-async fn large_body_with_an_invalid_credential_fails_instead_of_its_connection() {
-    for (len, waited) in [(2 * SLOT_BYTES, Duration::ZERO), (MIB, EXCESS_TIMEOUT / 2)] {
-        let (account, started) = (unauthenticated(&Budget::for_callers()), Instant::now());
-        let [large, mut small] = [(); 2].map(|()| {
-            let upload = Upload::new(&account);
-            upload.request().refuse_under_pressure(|| "refused".into());
-            upload
-        });
-        small.sender.unbounded_send(Ok(Frame::data(vec![0; REFUSABLE_BYTES - 1].into()))).unwrap();
-        let reader = large.receive(&account, len);
-        assert_eq!(large.body.collect().await.unwrap_err().to_string(), "refused");
-        assert_eq!(started.elapsed().as_secs(), waited.as_secs());
-        assert!((&mut small.body).collect().now_or_never().is_none());
-        sleep(2 * EXCESS_TIMEOUT).await;
-        assert!(!reader.is_finished());
-    }
+    assert_eq!(account.drive(socket.read_u8()).await.unwrap().unwrap(), 7);
 }
 
 #[test]
-fn trailers_leave_their_queue_after_the_body_has_lost_its_reader() {
-    let account = unauthenticated(&Budget::for_callers());
-    let Upload { sender, body } = Upload::new(&account);
-    let request = Arc::clone(body.open_request().unwrap());
+fn queued_frames_cost_the_read_buffers_that_they_keep() {
+    const LARGE: usize = 16 << 10;
+    let (reads, mut backlog) = (Reads::default(), Backlog::default());
+    reads.unread_bodies.store(1, Relaxed);
+    // Frames of one byte, and large frames of another stream, which is read.
+    let mut burst = |small: usize, large: usize| {
+        let data = Data { frames: small + large, bytes: small + large * LARGE };
+        backlog.receive(data.bytes + 9 * data.frames, data);
+        reads.frames.fetch_add(large, Relaxed);
+        reads.bytes.fetch_add(large * LARGE, Relaxed);
+        backlog.update(&reads)
+    };
+    let dense = burst(1000, 0);
+    assert_eq!(dense, 1000 * (10 + FRAME_BYTES));
+    assert!((0..1000).all(|_| burst(0, 4) == dense + 4 * FRAME_BYTES));
+    let together = (0..100).map(|_| burst(1, 1)).last().unwrap();
+    assert!(together > dense + 100 * LARGE);
+    let apart = (0..100).map(|_| burst(0, 1).max(burst(1, 0))).last().unwrap();
+    assert!(apart > together + 100 * LARGE);
+    reads.frames.fetch_add(1200, Relaxed);
+    reads.bytes.fetch_add(1200, Relaxed);
+    assert_eq!(backlog.update(&reads), 1200 * FRAME_BYTES, "the queue does not shrink");
+}
+
+#[test]
+fn body_is_unread_from_each_arrival_until_it_is_read_dry() {
+    let account = Port::new().connect("app", 1);
+    let (sender, chunks) = mpsc::unbounded();
+    let send = || sender.unbounded_send(Ok::<_, Infallible>(Frame::data(Bytes::from("data"))));
+    let (mut head, ()) = http::Request::new(()).into_parts();
+    head.version = http::Version::HTTP_2;
+    let (_, mut body) = account.admit(&mut head, StreamBody::new(chunks), 0);
+    let Reads { unread_bodies, frames, .. } = &account.reads;
+    let state = || (unread_bodies.load(Relaxed), frames.load(Relaxed));
+    for read in 0..2 {
+        assert_eq!(state(), (1, read));
+        assert!(body.frame().now_or_never().is_none());
+        assert_eq!(state(), (0, read));
+        send().unwrap();
+        assert_eq!(state(), (1, read));
+        body.frame().now_or_never().unwrap();
+    }
+    send().unwrap();
     drop(body);
-    let data = Bytes::from(vec![0; 1024]);
-    let value = http::HeaderValue::from_static("value");
-    let trailers = [(http::header::VIA, value)].into_iter().collect();
-    for frame in [Frame::data(data.clone()), Frame::trailers(trailers)] {
-        sender.unbounded_send(Ok(frame)).expect("h2 queues the trailers of a closed body");
-    }
-    request.receive();
-    assert!(data.is_unique() && sender.is_empty());
-    assert_eq!(account.held_bytes(), 0);
-}
-
-#[test]
-fn open_requests_use_the_ports_memory_before_the_allowance_and_return_both() {
-    let budget = Budget::for_callers();
-    let account = unauthenticated(&budget);
-    let mut uploads: Vec<_> = (0..128).map(|_| Upload::new(&account)).collect();
-    assert_eq!(account.held_bytes(), 0);
-    let rest = budget.head_bytes.available_permits();
-    let rest = budget.head_bytes.try_acquire_many(rest as u32).unwrap();
-    uploads.push(Upload::new(&account));
-    assert_eq!(account.held_bytes(), 4096 + "/".len());
-    drop((uploads, rest));
-    assert_eq!((account.held_bytes(), budget.head_bytes.available_permits()), (0, HEAD_BYTES));
+    assert_eq!(state(), (0, 3));
 }
 
 /// Returns a body whose chunks of four bytes arrive one second apart.

@@ -30,13 +30,11 @@ use self::key_name::KeyName;
 use self::params::Params;
 pub use self::session::Action;
 use self::session::Session;
-pub(crate) use self::signature::names_signer;
 pub(crate) use self::sts::is_sts_form;
 use crate::audit;
 use crate::client::Kind;
 use crate::http::{BodyError, check_repeated_headers};
 use crate::limits::SIGNED_BODY_BYTES_MAX;
-use crate::signed_body::BodyReader;
 
 const TARGET: &str = "x-amz-target";
 
@@ -82,12 +80,11 @@ pub fn sts_parse_errors(body: &[u8]) -> Vec<String> {
 /// The AWS APIs of one node.
 pub(crate) struct Aws {
     operations: Arc<Operations>,
-    bodies: BodyReader,
 }
 
 impl Aws {
     pub(crate) fn new(operations: &Arc<Operations>) -> Arc<Self> {
-        Arc::new(Self { operations: Arc::clone(operations), bodies: BodyReader::new() })
+        Arc::new(Self { operations: Arc::clone(operations) })
     }
 
     pub(crate) async fn serve(self: &Arc<Self>, request: Request) -> Response {
@@ -159,7 +156,7 @@ impl Aws {
         let (head, body) = request.into_parts();
         check_repeated_headers(&head.headers, &["authorization", "x-amz-", "amz-"])
             .map_err(|problem| Code::VALIDATION.with(problem))?;
-        match self.bodies.read(body, &head.extensions).await {
+        match crate::http::read_signed_body(body, &head.extensions).await {
             Ok(body) => Ok((head, body)),
             Err(BodyError::TimedOut) => {
                 Err(Code::UNAVAILABLE.with("the body did not arrive in time"))

@@ -132,11 +132,6 @@ pub(super) fn note_key(operations: &Operations, head: &Parts, body: &[u8]) {
     });
 }
 
-/// Tells whether a KMS request names an existing AccessKey or session, without its body.
-pub(crate) fn names_signer(operations: &Operations, head: &Parts) -> bool {
-    authenticate(operations, head, &[], "kms").err().is_none_or(|refusal| refusal == MISMATCH)
-}
-
 fn authenticate<'a>(
     operations: &Operations,
     head: &'a Parts,

@@ -79,6 +79,7 @@ pub(crate) fn peer_as(principal: Principal, head: &Parts) -> Peer {
         remote: connection.and_then(|peer| peer.remote),
         instance: connection.and_then(|peer| peer.instance),
         spare: connection.and_then(|peer| peer.spare.clone()),
+        account: connection.and_then(|peer| peer.account.clone()),
         last_token: connection.map(|peer| peer.last_token.clone()).unwrap_or_default(),
         vault_request: head.extensions.get().cloned(),
         extra_token: None,

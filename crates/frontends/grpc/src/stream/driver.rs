@@ -11,6 +11,7 @@ use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
 use futures::{FutureExt as _, Stream};
+use prost::Message as _;
 use tokio::time::{Sleep, sleep};
 use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
 use tonic::{Code, Status};
@@ -129,6 +130,7 @@ impl Driver {
             self.ending = Some(Ending::With(status));
             return;
         }
+        let len = body.as_ref().map_or(0, Body::encoded_len);
         let options = CallOptions { timeout_ms, trace: traceparent, may_shed };
         let (arrived, pending) = (&self.inbox.arrived, &self.pending);
         // Each call of a group may become pending, and then needs a slot and its own id.
@@ -143,12 +145,12 @@ impl Driver {
         };
         match dispatch::start(&self.shared, options, body, following, &mut self.started) {
             Some(refusal) => self.respond(dispatch::respond(call_id, None, refusal)),
-            None => self.track_group(call_id, context),
+            None => self.track_group(call_id, len, context),
         }
     }
 
     /// Makes each started call ready or pending, and removes the followers from the inbox.
-    fn track_group(&mut self, first_id: u64, context: &mut Context<'_>) {
+    fn track_group(&mut self, first_id: u64, first_len: usize, context: &mut Context<'_>) {
         let mut started = std::mem::take(&mut self.started);
         let followers = started.len() - 1;
         for (at, (id, call)) in started.drain(..).enumerate() {
@@ -165,7 +167,10 @@ impl Driver {
                     {
                         self.respond(response);
                     } else {
-                        self.pending.spawn(call_id, call, self.shared.meter.message());
+                        let follower = at.checked_sub(1).map(|at| &self.inbox.arrived[at]);
+                        let len = follower.map_or(first_len, CryptoStreamRequest::encoded_len);
+                        let charge = self.inbox.account().charge(len);
+                        self.pending.spawn(call_id, call, self.shared.meter.message(), charge);
                     }
                 }
             }

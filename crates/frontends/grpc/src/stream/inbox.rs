@@ -1,11 +1,13 @@
 //! Reads a stream's messages ahead, so that those which have arrived together can run as a group.
 
 use std::collections::VecDeque;
+use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use futures::StreamExt as _;
 use prost::Message as _;
 use tonic::Status;
+use twinkeep_net::budget::Account;
 use twinkeep_pipeline::limits::GROUP_COST_MAX;
 use twinkeep_proto::v1::CryptoStreamRequest;
 
@@ -27,6 +29,10 @@ impl Inbox {
         Self { incoming, arrived: VecDeque::new(), end: None }
     }
 
+    pub(super) const fn account(&self) -> &Arc<Account> {
+        self.incoming.account()
+    }
+
     /// Returns the next message. It never waits for the messages after that one.
     pub(super) fn poll_next(
         &mut self,
@@ -42,6 +48,8 @@ impl Inbox {
     }
 
     fn fill(&mut self, context: &mut Context<'_>) {
+        // All earlier messages have started.
+        self.incoming.release();
         let mut bytes = 0;
         while self.end.is_none() && self.arrived.len() < GROUP_COST_MAX && bytes < AHEAD_BYTES_MAX {
             match self.incoming.poll_next_unpin(context) {

@@ -8,16 +8,21 @@ use std::collections::HashMap;
 use std::task::{Context, Poll};
 
 use futures::future::{AbortHandle, Abortable, Aborted};
+use prost::Message as _;
 use tokio::task::JoinSet;
+use twinkeep_net::budget::Charge;
 use twinkeep_pipeline::metrics::GaugeGuard;
 use twinkeep_proto::v1::CryptoStreamResponse;
 
 use super::dispatch::{self, RunningCall};
 
+/// The memory of a pending call without its request or response.
+const CALL_BYTES: usize = 2 << 10;
+
 /// The calls in progress.
 #[derive(Default)]
 pub(super) struct PendingCalls {
-    tasks: JoinSet<(u64, Result<CryptoStreamResponse, Aborted>)>,
+    tasks: JoinSet<(u64, Result<CryptoStreamResponse, Aborted>, Charge)>,
     handles: HashMap<u64, AbortHandle>,
 }
 
@@ -30,13 +35,23 @@ impl PendingCalls {
         self.handles.contains_key(&call_id)
     }
 
-    /// Continues a call as a task.
-    pub(super) fn spawn(&mut self, call_id: u64, call: RunningCall, counted: GaugeGuard) {
+    /// Continues a call as a task. `charge` has the size of its request, and later that of its
+    /// response.
+    pub(super) fn spawn(
+        &mut self,
+        call_id: u64,
+        call: RunningCall,
+        counted: GaugeGuard,
+        mut charge: Charge,
+    ) {
+        charge.grow(CALL_BYTES);
         let (handle, registration) = AbortHandle::new_pair();
         let call = Abortable::new(call, registration);
         self.tasks.spawn(async move {
             let _counted = counted;
-            (call_id, call.await)
+            let result = call.await;
+            charge.resize(CALL_BYTES + result.as_ref().map_or(0, |done| done.encoded_len()));
+            (call_id, result, charge)
         });
         self.handles.insert(call_id, handle);
     }
@@ -59,7 +74,7 @@ impl PendingCalls {
         match self.tasks.poll_join_next(context) {
             Poll::Ready(Some(ended)) => {
                 // `RunningCall` catches panics, and nothing else aborts the tasks.
-                let (call_id, result) = ended.expect("a call's task ends with its response");
+                let (call_id, result, _) = ended.expect("a call's task ends with its response");
                 self.handles.remove(&call_id);
                 Poll::Ready(result.unwrap_or_else(|_| cancelled(call_id)))
             }

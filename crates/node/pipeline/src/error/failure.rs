@@ -167,6 +167,7 @@ fn retry_after(error: &CallError) -> Option<Duration> {
     let is_busy = matches!(
         error,
         CallError::Busy
+            | CallError::NoRoomForResponse
             | CallError::AuditBacklogFull(_)
             | CallError::TooManySearches
             | CallError::HsmNotReached(_)

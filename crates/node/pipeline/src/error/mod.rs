@@ -150,6 +150,13 @@ pub enum CallError {
          completes"
     )]
     Busy,
+    /// A batch found no room for its response before its deadline.
+    #[error(
+        "the batch was not started before its deadline, because the connection's running batches \
+         and unread responses fill its memory (at most 16 MiB); read responses promptly, or send \
+         fewer batches at a time"
+    )]
+    NoRoomForResponse,
     /// The connection is over the port's limit, and the caller is not an operator.
     #[error(
         "this node has no free connection; call another node, close idle connections, or raise \

@@ -153,6 +153,7 @@ impl Coded for CallError {
             Self::NodeNotLost(_) => R::NodeNotLost,
             Self::OverLimit(_) => R::RequestTooLarge,
             Self::Busy
+            | Self::NoRoomForResponse
             | Self::Overloaded
             | Self::TooManyStreams
             | Self::TooManySearches

@@ -1,4 +1,4 @@
-//! The tenant whose share of a cache, or of a node's work, an entry or a call takes.
+//! The tenant whose share of a cache, of memory or of a node's work an entry or a call takes.
 
 use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher, Hash};
 
@@ -11,7 +11,7 @@ pub(crate) struct Tenant(u64);
 
 impl Tenant {
     /// For the cluster's own records, and for names that have no access to anything.
-    pub(super) const NONE: Self = Self(0);
+    pub(crate) const NONE: Self = Self(0);
 
     pub(crate) fn of(instance: InstanceId) -> Self {
         Self::hashed(&instance)

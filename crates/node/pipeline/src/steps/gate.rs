@@ -15,6 +15,7 @@ use twinkeep_core::clock::Clock;
 use twinkeep_core::id::{ClusterId, RequestId};
 use twinkeep_core::login::RoleIdentity;
 use twinkeep_core::name::CallerName;
+use twinkeep_net::budget::Ledger;
 use twinkeep_proto::v1::method::{self, ApprovalMode, Method};
 use twinkeep_proto::v1::{ErrorReason, LoginRequest};
 
@@ -26,6 +27,7 @@ use super::change::Changes;
 use super::context::RequestContext;
 use super::deadline;
 use super::group::{Follower, Followers};
+use super::memory::charge_batch;
 use super::message::{RequestMessage as _, ResponseMessage, Wiped};
 use super::meter::Meter;
 use super::operation::{AuditClass, Batched, Declared, Operation, OperationSpec};
@@ -103,6 +105,7 @@ pub struct Gate {
     pub(super) call_permits: CallerPermits,
     /// Of streams of calls.
     stream_permits: CallerPermits,
+    pub(super) ledger: Arc<Ledger>,
     pub(super) requests: RequestIds,
     pub(super) refusals: Refusals,
     meter: Meter,
@@ -128,6 +131,7 @@ impl Gate {
             clock: Arc::clone(&ports.clock),
             call_permits: CallerPermits::new(CALLER_CALLS_MAX, || CallError::Busy),
             stream_permits: CallerPermits::new(CALLER_STREAMS_MAX, || CallError::TooManyStreams),
+            ledger: crate::metrics::ledger(),
             requests: RequestIds::default(),
             refusals: Refusals::default(),
             meter: Meter::default(),
@@ -246,14 +250,19 @@ impl Gate {
         let (items, min_state_index) = O::items(batch);
         let min_state_index =
             items.iter().map(|item| item.min_state_index()).fold(min_state_index, u64::max);
+        // Before the caller is checked, whose access may change during the wait.
+        let memory = charge_batch(&audit_record.peer, &items, audit_record.deadline).await;
         let call = match self.admit(O::SPEC, audit_record, min_state_index, None).await {
             Ok(call) => call,
             Err((audit_record, error)) => return Err(self.refuse(&audit_record, error).await),
         };
-        if let Err(error) = check_batch(&items) {
-            self.attribute(&call, Some(&error));
-            return Err(self.refuse(&call.audit_record, error).await);
-        }
+        let _memory = match check_batch(&items).and(memory) {
+            Ok(memory) => memory,
+            Err(error) => {
+                self.attribute(&call, Some(&error));
+                return Err(self.refuse(&call.audit_record, error).await);
+            }
+        };
         let shared = Arc::new(BatchState::new(items.len()));
         // Each item leaves a record of its own; the batch as a whole leaves none beside them.
         call.audit_record.hand_over_to_items(items.len());
@@ -488,6 +497,7 @@ impl Gate {
             }
         })?;
         let name = &authenticated.name;
+        self.claim_connection(&audit_record.peer, name, authenticated.instance());
         audit_record.set_principal(audit_record.peer.principal(Some(name)));
         audit_record.annotate(|fields| authenticated.annotate(fields));
         self.check_connection(&audit_record.peer, &authenticated)?;
@@ -664,19 +674,21 @@ impl Gate {
         authenticated.time_left(peer, self.cluster, self.clock.unix_ms())
     }
 
-    /// Tells whether the connection of a sender may use the memory of authenticated callers: it has
-    /// a certificate that is not known to be revoked, or a valid bearer token. Unlike
-    /// [`Self::accepts`], this has no effect on the call, which may wait for newer state.
+    /// Tells whether a sender has a certificate that is not known to be revoked, or a valid bearer
+    /// token. Its connection then counts against its caller. Unlike [`Self::accepts`], this has no
+    /// effect on the call, which may wait for newer state.
     pub async fn has_valid_credential(&self, peer: &Peer) -> bool {
-        match peer.certificate() {
-            Some(facts) => {
-                let id = twinkeep_core::credential::CredentialId::Certificate(facts.serial);
-                !self.caches.records.is_revoked(id).is_ok_and(|is_revoked| *is_revoked)
-            }
-            None => Authenticated::of(peer, &self.caches, self.cluster, self.clock.unix_ms())
-                .await
-                .is_ok(),
+        let now_ms = self.clock.unix_ms();
+        let Some(facts) = peer.certificate() else {
+            let known = Authenticated::of(peer, &self.caches, self.cluster, now_ms).await;
+            return known.map(|one| self.claim_connection(peer, &one.name, one.instance())).is_ok();
+        };
+        let id = twinkeep_core::credential::CredentialId::Certificate(facts.serial);
+        let is_valid = !self.caches.records.is_revoked(id).is_ok_and(|is_revoked| *is_revoked);
+        if is_valid && let Ok(name) = peer.caller(self.cluster, now_ms / 1000) {
+            self.claim_connection(peer, &name, None);
         }
+        is_valid
     }
 
     /// Checks a credential ahead of its call. If a bearer token fails, so will the call, whatever
@@ -690,7 +702,10 @@ impl Gate {
         let Principal::Bearer(bearer) = &peer.principal else { return None };
         let refusal =
             match Authenticated::of(peer, &self.caches, self.cluster, self.clock.unix_ms()).await {
-                Ok(known) => return Some((known.name.clone(), known.role().cloned())),
+                Ok(known) => {
+                    self.claim_connection(peer, &known.name, known.instance());
+                    return Some((known.name.clone(), known.role().cloned()));
+                }
                 Err(CallError::Unauthenticated(refusal)) => refusal,
                 Err(_) => Unauthenticated::Unverifiable(
                     "this node cannot read its state; call another node",

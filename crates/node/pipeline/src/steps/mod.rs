@@ -27,6 +27,7 @@ mod group;
 mod holder;
 mod key_names;
 mod login;
+mod memory;
 pub mod message;
 mod meter;
 mod names;

@@ -9,6 +9,7 @@ use twinkeep_audit::call::{self, PrincipalKind};
 use twinkeep_core::access_key::AccessKeyId;
 use twinkeep_core::id::{ClusterId, InstanceId};
 use twinkeep_core::name::CallerName;
+use twinkeep_net::budget::Account;
 use twinkeep_net::{ConnectInfo, SpareSlot};
 use twinkeep_pki::{Facts, Identity};
 
@@ -77,6 +78,8 @@ pub struct Peer {
     pub instance: Option<InstanceId>,
     /// Set if the connection was opened over the port's limit.
     pub spare: Option<Arc<SpareSlot>>,
+    /// The memory of its connection; `None` on a local socket.
+    pub account: Option<Arc<Account>>,
     /// Shared by the requests of the connection.
     pub last_token: LastToken,
     /// The request, if it was sent to the Vault API.
@@ -89,6 +92,7 @@ impl From<&ConnectInfo> for Peer {
             remote: Some(info.remote()),
             instance: info.instance(),
             spare: info.spare().cloned(),
+            account: None,
             last_token: LastToken::for_connection(),
             vault_request: None,
             extra_token: None,

@@ -39,7 +39,6 @@ use crate::client::{Kind, signer_as};
 use crate::http::{BodyError, check_repeated_headers, json_response};
 use crate::json::from_object;
 use crate::limits::{KEEP_SIGNED_CONNECTION, SIGNED_BODY_BYTES_MAX};
-use crate::signed_body::BodyReader;
 
 const VERSION: &str = "2016-01-20";
 const NONCES_MAX: usize = 1_000_000;
@@ -53,21 +52,9 @@ pub fn is_signed(head: &Parts, body: &[u8], secret: &[u8]) -> bool {
     })
 }
 
-/// Tells whether a request's headers or query name an existing AccessKey.
-pub(crate) fn names_signer(operations: &Operations, head: &Parts) -> bool {
-    let check = || {
-        let params = Params::parse(head.uri.query().unwrap_or_default(), &[]).ok()?;
-        let claim = Claim::of(head, &params, &[]).ok()?;
-        let id = claim.access_key_id.parse().ok()?;
-        Some(operations.directory().authenticate(&id, &claim.signature))
-    };
-    matches!(check(), Some(Ok(_) | Err(SignatureError::Mismatch)))
-}
-
 /// The OpenAPI of one node.
 pub(super) struct OpenApi {
     nonces: Nonces,
-    bodies: BodyReader,
     cursors: Cursors,
 }
 
@@ -84,11 +71,7 @@ pub(crate) fn body_error(error: BodyError) -> Response {
 
 impl OpenApi {
     pub(super) fn new() -> Self {
-        Self {
-            nonces: Nonces::new(NONCES_MAX),
-            bodies: BodyReader::new(),
-            cursors: Cursors::default(),
-        }
+        Self { nonces: Nonces::new(NONCES_MAX), cursors: Cursors::default() }
     }
 
     pub(super) async fn serve(
@@ -97,7 +80,7 @@ impl OpenApi {
         request: Request,
     ) -> Response {
         let (head, body) = request.into_parts();
-        let body = match self.bodies.read(body, &head.extensions).await {
+        let body = match crate::http::read_signed_body(body, &head.extensions).await {
             Ok(body) => body,
             Err(error) => return body_error(error),
         };

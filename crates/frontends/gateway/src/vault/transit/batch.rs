@@ -2,7 +2,7 @@
 
 use std::time::Instant;
 
-use futures::future::join_all;
+use futures::future::{OptionFuture, join_all};
 use http::StatusCode;
 use serde_json::Value;
 use twinkeep_pipeline::limits::{BATCH_PARALLEL, BUSY_RETRY};
@@ -13,6 +13,9 @@ use crate::vault::call::Call;
 use crate::vault::error::Error;
 use crate::vault::params::Params;
 use crate::vault::reply::{Object, Outcome, Reply};
+
+/// The memory of an item while its batch runs: its parsed parameters, and a usual result.
+const ITEM_BYTES: usize = 1 << 10;
 
 /// How a path reports the items of a batch. Vault's paths differ in this.
 pub(super) struct Style {
@@ -31,6 +34,11 @@ pub(super) trait Output {
     fn has(&self, _name: &str) -> bool {
         true
     }
+
+    /// Returns its size, if that can be much larger than its item.
+    fn extra_bytes(&self) -> usize {
+        0
+    }
 }
 
 impl Output for Value {
@@ -40,6 +48,10 @@ impl Output for Value {
 
     fn has(&self, name: &str) -> bool {
         self.get(name).is_some()
+    }
+
+    fn extra_bytes(&self) -> usize {
+        self.get("signature").and_then(Self::as_str).map_or(0, str::len)
     }
 }
 
@@ -66,6 +78,9 @@ pub(super) async fn run<'a, T: Output, F: Future<Output = Result<T, Error>>>(
         return Ok(Reply::object(|data| output.write(data)));
     };
     let partial = call.params.status("partial_failure_response_code", StatusCode::BAD_REQUEST)?;
+    let account = call.client.peer().account.as_ref();
+    let room = account.map(|account| account.expect_response(items.len() * ITEM_BYTES));
+    let mut memory = OptionFuture::from(room).await;
     let operations = call.client.operations();
     let (index, started) = (operations.state_index(), Instant::now());
     let mut results = Vec::with_capacity(items.len());
@@ -88,6 +103,9 @@ pub(super) async fn run<'a, T: Output, F: Future<Output = Result<T, Error>>>(
                 }
                 tokio::time::sleep(pause).await;
                 result = of_item(operation(items[results.len()]).await);
+            }
+            if let (Some(memory), Ok(Ok(output))) = (&mut memory, &result) {
+                memory.grow(output.extra_bytes());
             }
             results.push(result?);
         }
