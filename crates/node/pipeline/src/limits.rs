@@ -95,7 +95,7 @@ pub const SCAN_DELAY_MAX: Duration = Duration::from_secs(2);
 pub const CALLER_SCANS_MAX: usize = 4;
 /// The age at which an unfinished write is overdue.
 pub const WRITE_OVERDUE_AFTER: Duration = Duration::from_secs(1);
-/// With this many overdue writes of a tenant, a node refuses its further writes.
+/// With this many overdue writes of an instance, a node refuses its further writes.
 pub const OVERDUE_WRITES_MAX: usize = 128;
 
 /// Entries of a page where the caller names no number.

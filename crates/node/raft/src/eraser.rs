@@ -43,6 +43,8 @@ pub(crate) struct Eraser {
     seen_ms: UnixMs,
     /// The index up to which the log is being purged.
     purging: Option<u64>,
+    /// The last deletion that is in no file any more.
+    erased: u64,
     /// Attempts to get a snapshot so far, and the earliest time for the next.
     renewals: u64,
     renew_at: Instant,
@@ -54,7 +56,15 @@ impl Eraser {
     pub(crate) fn new(deadline: Duration) -> Self {
         metrics::erased(0);
         let (schedule, now) = (Schedule::new(deadline), Instant::now());
-        Self { schedule, seen_ms: 0, purging: None, renewals: 0, renew_at: now, resume_at: now }
+        Self {
+            schedule,
+            seen_ms: 0,
+            purging: None,
+            erased: 0,
+            renewals: 0,
+            renew_at: now,
+            resume_at: now,
+        }
     }
 
     /// Does the work that is due, if any.
@@ -76,6 +86,7 @@ impl Eraser {
     }
 
     async fn erase(&mut self, shared: &Arc<Shared>, index: u64) -> Result<(), Failure> {
+        blocking(|| shared.snapshots.discard_inboxes_before(self.erased))?;
         let started = Instant::now();
         let scrubs = shared.state.scrubbed()? < index && self.schedule.is_scrub_due(started);
         if scrubs {
@@ -131,7 +142,9 @@ impl Eraser {
         }
         let log = Arc::clone(&shared.disk);
         spawn_blocking(move || log.scrub()).await??;
-        self.purging = None;
+        let next = shared.applied_index().map_or(0, |applied| applied + 1);
+        blocking(|| shared.snapshots.discard_inboxes_before(next))?;
+        (self.purging, self.erased) = (None, index);
         self.schedule.note_purge(index);
         metrics::erased(index);
         tracing::info!(index, "deleted key material was removed from this node's files");

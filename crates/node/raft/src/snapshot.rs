@@ -86,6 +86,8 @@ pub(crate) struct Snapshots {
     building: Mutex<()>,
     /// Locked while a peer's snapshot arrives. Tells whether one did since the last clean-up.
     inboxes: Mutex<BTreeMap<u64, Arc<tokio::sync::Mutex<bool>>>>,
+    /// The last entry of the snapshot that each peer has begun to send.
+    incoming: Mutex<BTreeMap<u64, u64>>,
 }
 
 impl Snapshots {
@@ -105,8 +107,8 @@ impl Snapshots {
         signer: Arc<dyn CommandSigner>,
         verifier: Arc<dyn SignatureVerifier>,
     ) -> Self {
-        let (building, inboxes) = Default::default();
-        Self { store, state, me, genesis_key, signer, verifier, building, inboxes }
+        let (building, inboxes, incoming) = Default::default();
+        Self { store, state, me, genesis_key, signer, verifier, building, inboxes, incoming }
     }
 
     /// Returns the newest snapshot that is not beyond the state.
@@ -204,9 +206,7 @@ impl Snapshots {
     /// Waits until no other snapshot is arriving from a peer. Replays could otherwise fill the disk.
     /// Each peer has its own inbox, so that none can block the leader's snapshot.
     pub(crate) async fn permit(&self, peer: u64) -> Permit {
-        let mut guard = self.inbox_lock(peer).lock_owned().await;
-        *guard = true;
-        Permit { peer, _guard: guard }
+        Permit { peer, was_used: self.inbox_lock(peer).lock_owned().await }
     }
 
     fn inbox_lock(&self, peer: u64) -> Arc<tokio::sync::Mutex<bool>> {
@@ -224,13 +224,26 @@ impl Snapshots {
     /// [`UnusableSnapshot`] when the manifest's signature is rejected.
     pub(crate) fn receive<'a>(
         &'a self,
-        permit: &'a Permit,
+        permit: &'a mut Permit,
         signed: &[u8],
     ) -> Result<Incoming<'a>, UnusableSnapshot> {
         let inbox =
             self.store.inbox(permit.peer, signed, |m, bytes, s| self.verify(m, bytes, s))?;
+        *permit.was_used = true;
+        self.incoming.lock().insert(permit.peer, inbox.manifest().index());
         let applied = Applied::decode(inbox.manifest().meta())?;
         Ok(Incoming { snapshots: self, inbox, applied })
+    }
+
+    /// Deletes the unfinished transfers of snapshots that end before an entry, even if they are
+    /// running. The witness could otherwise keep deleted key material here.
+    pub(crate) fn discard_inboxes_before(&self, index: u64) -> Result<(), UnusableSnapshot> {
+        let incoming = self.incoming.lock().clone();
+        for (peer, last) in incoming.into_iter().filter(|(_, last)| *last < index) {
+            self.store.discard_inbox(peer)?;
+            self.incoming.lock().retain(|other, its| (*other, *its) != (peer, last));
+        }
+        Ok(())
     }
 
     /// Deletes the unfinished transfers that were not continued since the previous call. They may
@@ -262,7 +275,7 @@ impl Snapshots {
 /// The right to use a peer's inbox.
 pub(crate) struct Permit {
     peer: u64,
-    _guard: OwnedMutexGuard<bool>,
+    was_used: OwnedMutexGuard<bool>,
 }
 
 /// A snapshot that is being received. If it is dropped, the next transfer resumes it.

@@ -3,12 +3,12 @@
 //! Each connection has an [`Account`], and whatever holds bytes for it holds a [`Charge`]. The
 //! node's [`Ledger`] adds the accounts up by caller and by instance.
 //!
-//! | what | charged by | waits for |
-//! |---|---|---|
-//! | DATA frames that h2 has queued | [`Metered`] | flow control |
-//! | an open call, and the bytes that it has read | its front end | a large message: [`Account::reserve`] |
-//! | a batch's response, before it exists | [`Account::expect_response`] | the connection's earlier responses |
-//! | a response, until the socket takes it | [`ChargedBody`] | the next call: [`Account::room`] |
+//! | what                           | charged by                   | what waits                 |
+//! |--------------------------------|------------------------------|----------------------------|
+//! | frames that h2 has queued      | [`Metered`]                  | the stream's sender        |
+//! | a call, and what it has read   | its front end                | [`Account::reserve`]       |
+//! | a batch's future response      | [`Account::expect_response`] | the next batch             |
+//! | a response, until it is sent   | [`ChargedBody`]              | [`Account::room`]          |
 //!
 //! Waiting keeps a client that reads its responses below the ledger's limits. Beyond them, the
 //! ledger closes connections.

@@ -102,6 +102,10 @@ impl<S: AsyncRead + Unpin> AsyncRead for Metered<S> {
         if account.is_charged() {
             let read = &buffer.filled()[before..];
             backlog.receive(read.len(), frames.follow(read));
+            // A few bytes would otherwise take much of the share that all strangers have.
+            if frames.trailers > 0 && !account.is_authenticated() {
+                return Poll::Ready(Err(io::Error::other("trailers before any credential")));
+            }
         }
         Poll::Ready(Ok(()))
     }

@@ -311,3 +311,14 @@ async fn only_a_large_body_reserves_and_its_wait_is_not_the_senders_time() {
         assert_eq!(started.elapsed().as_secs() >= 60, waits);
     }
 }
+
+#[tokio::test]
+async fn stranger_is_cut_off_at_its_first_trailers() {
+    let headers = [0, 0, 0, 1, 4, 0, 0, 0, 1];
+    let wire = [&b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"[..], &headers, &headers].concat();
+    let port = Port::new();
+    for (account, is_read) in [(port.unknown(), false), (port.connect("ann", 1), true)] {
+        let mut socket = Metered::new(&wire[..], &account);
+        assert_eq!(socket.read(&mut [0; 64]).await.is_ok(), is_read);
+    }
+}

@@ -147,20 +147,23 @@ async fn keys_are_used_while_lists_wait_and_a_list_that_cannot_start_names_its_l
 
 #[tokio::test]
 async fn list_that_waits_while_its_callers_role_is_revoked_fails() {
-    let clients = Clients::start(free_thread()).await;
-    let node = &clients.site.node;
-    let ((release, held), (begun, has_begun)) = (mpsc::channel::<()>(), oneshot::channel());
-    node.control.before_scan(move || {
-        begun.send(()).unwrap();
-        held.recv().unwrap_or_default();
-    });
-    let revoke = async {
-        has_begun.await.unwrap();
-        node.bind("bob", &[on_instance(Role::KeyAdmin, OTHER)]);
-        drop(release);
-    };
-    let list = node.reason("bob", "ListKeys", json!({"instanceId": "main"}));
-    assert_eq!(tokio::join!(list, revoke).0, "CONCURRENT_CHANGE");
+    for (rpc, role) in [("ListKeys", Role::KeyAdmin), ("ListSecrets", Role::Admin)] {
+        let clients = Clients::start(free_thread()).await;
+        let node = &clients.site.node;
+        node.bind("ann", &[on_instance(role, crate::node::MAIN), on_instance(role, OTHER)]);
+        let ((release, held), (begun, has_begun)) = (mpsc::channel::<()>(), oneshot::channel());
+        node.control.before_scan(move || {
+            begun.send(()).unwrap();
+            held.recv().unwrap_or_default();
+        });
+        let revoke = async {
+            has_begun.await.unwrap();
+            node.bind("ann", &[on_instance(role, OTHER)]);
+            drop(release);
+        };
+        let list = node.reason("ann", rpc, json!({"instanceId": "main"}));
+        assert_eq!(tokio::join!(list, revoke).0, "CONCURRENT_CHANGE", "{rpc}");
+    }
 }
 
 #[tokio::test]
@@ -218,10 +221,16 @@ async fn costly_list_delays_its_tenants_lists_through_every_front_end_and_no_oth
 }
 
 #[tokio::test(start_paused = true)]
-async fn writes_are_refused_early_while_many_of_their_tenant_are_overdue() {
+async fn writes_are_refused_early_while_many_of_their_instance_are_overdue() {
     let clients = Clients::start(None).await;
     let (node, key_id) = (&clients.site.node, clients.key.to_string());
     let create = |caller| node.call(caller, "CreateKey", json!({"spec": "KEY_SPEC_AES_256"}));
+    // This caller's default instance is the overloaded one.
+    for instance in ["main", "other"] {
+        let grant = json!({"role": "ROLE_KEY_ADMIN", "instanceId": instance});
+        node.ok("admin", "GrantRoles", json!({"caller": "dan", "grants": [grant]})).await;
+    }
+    let elsewhere = json!({"spec": "KEY_SPEC_AES_256", "instanceId": "other"});
     let proposals = || node.control.proposals.load(Ordering::Relaxed);
     let before = proposals();
     node.control.is_stalled.store(true, Ordering::Relaxed);
@@ -246,7 +255,7 @@ async fn writes_are_refused_early_while_many_of_their_tenant_are_overdue() {
             until(|| proposals() == queued + 2).await;
             node.control.is_stalled.store(false, Ordering::Relaxed);
         };
-        tokio::join!(create("eve"), disable, resume).0
+        tokio::join!(node.call("dan", "CreateKey", elsewhere), disable, resume).0
     };
     let (overdue, other) = tokio::join!(overdue, meanwhile);
     for response in overdue.iter().chain([&other, &create("bob").await]) {

@@ -283,9 +283,9 @@ pub enum CallError {
          `twinkeep cluster rate-limits --caller-reads RATE --instance-reads RATE`"
     )]
     TooManyScans,
-    /// The caller's tenant has too many overdue writes.
+    /// The instance has too many overdue writes.
     #[error(
-        "{OVERDUE_WRITES_MAX} writes of this tenant have been waiting on this node for over {} s; \
+        "{OVERDUE_WRITES_MAX} writes of this instance have been waiting on this node for over {} s; \
          retry later, with fewer writes in parallel",
         WRITE_OVERDUE_AFTER.as_secs()
     )]

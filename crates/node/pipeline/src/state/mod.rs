@@ -59,7 +59,7 @@ pub struct Caches {
     pub quotas: quota::Quotas,
     pub(crate) rate_limiter: rate_limiter::RateLimiter,
     pub(crate) scans: scans::Scans,
-    pub(crate) write_backlog: write_backlog::WriteBacklog,
+    pub(crate) write_backlog: Arc<write_backlog::WriteBacklog>,
     /// What the other nodes last reported.
     pub peers: peers::Peers,
     /// The cluster-wide admins, as of the scheduler's last scan of all bindings.
@@ -93,7 +93,7 @@ impl Caches {
             quotas: quota::Quotas::default(),
             rate_limiter: rate_limiter::RateLimiter::default(),
             scans: scans::Scans::new(ports.scan_threads.clone()),
-            write_backlog: write_backlog::WriteBacklog::default(),
+            write_backlog: Arc::default(),
             peers: peers::Peers::new(ports.cluster.status().node),
         }
     }

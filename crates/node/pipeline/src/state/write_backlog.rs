@@ -1,15 +1,16 @@
-//! Each tenant's unfinished writes on this node, so that more are refused while many are overdue.
+//! Each instance's unfinished writes on this node, so that more are refused while many are overdue.
 //!
 //! Both a number and an age must be exceeded. A burst that completes quickly is not refused, and
 //! neither are the few writes that wait for an election.
 
 use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
 use std::time::Instant;
 
 use metrics::{Counter, counter};
 use parking_lot::Mutex;
+use twinkeep_core::id::InstanceId;
 
-use super::tenant::Tenant;
 use crate::error::CallError;
 use crate::limits::{OVERDUE_WRITES_MAX, WRITE_OVERDUE_AFTER};
 use crate::metrics::RATE_LIMITED_TOTAL;
@@ -22,14 +23,14 @@ pub(crate) struct WriteBacklog {
 #[derive(Default)]
 struct Table {
     /// When each write began, by its number.
-    began: HashMap<Tenant, BTreeMap<u64, Instant>>,
+    began: HashMap<InstanceId, BTreeMap<u64, Instant>>,
     last_number: u64,
 }
 
 /// A write, which is unfinished until this is dropped.
-pub(crate) struct OpenWrite<'a> {
-    backlog: &'a WriteBacklog,
-    tenant: Tenant,
+pub(crate) struct OpenWrite {
+    backlog: Arc<WriteBacklog>,
+    instance: InstanceId,
     number: u64,
 }
 
@@ -41,10 +42,14 @@ impl Default for WriteBacklog {
 }
 
 impl WriteBacklog {
-    /// Admits a write, unless too many of the tenant's are overdue.
-    pub(crate) fn begin(&self, tenant: Tenant, now: Instant) -> Result<OpenWrite<'_>, CallError> {
+    /// Admits a write, unless too many of the instance's are overdue.
+    pub(crate) fn begin(
+        self: &Arc<Self>,
+        instance: InstanceId,
+        now: Instant,
+    ) -> Result<OpenWrite, CallError> {
         let Table { began, last_number } = &mut *self.table.lock();
-        let writes = began.entry(tenant).or_default();
+        let writes = began.entry(instance).or_default();
         let is_overdue = |began: &&Instant| **began + WRITE_OVERDUE_AFTER <= now;
         if writes.values().take_while(is_overdue).nth(OVERDUE_WRITES_MAX - 1).is_some() {
             self.refused.increment(1);
@@ -52,17 +57,17 @@ impl WriteBacklog {
         }
         *last_number += 1;
         writes.insert(*last_number, now);
-        Ok(OpenWrite { backlog: self, tenant, number: *last_number })
+        Ok(OpenWrite { backlog: Arc::clone(self), instance, number: *last_number })
     }
 }
 
-impl Drop for OpenWrite<'_> {
+impl Drop for OpenWrite {
     fn drop(&mut self) {
         let began = &mut self.backlog.table.lock().began;
-        let Some(writes) = began.get_mut(&self.tenant) else { return };
+        let Some(writes) = began.get_mut(&self.instance) else { return };
         writes.remove(&self.number);
         if writes.is_empty() {
-            began.remove(&self.tenant);
+            began.remove(&self.instance);
         }
     }
 }

@@ -63,6 +63,8 @@ pub struct AdmittedCall {
     pub(super) counted_in: Mutex<Option<InstanceId>>,
     /// Whether an instance's rate limit for control calls has counted the call.
     pub(super) is_rate_counted: AtomicBool,
+    /// Counts a write in its instance's backlog until the call ends.
+    pub(super) open_write: Mutex<Option<crate::state::write_backlog::OpenWrite>>,
     pub(super) deadline: Instant,
     /// When the call, or the batch that contains it, was admitted.
     pub(super) admitted_at: Instant,
@@ -106,6 +108,7 @@ impl AdmittedCall {
             dependencies: Mutex::default(),
             counted_in: Mutex::default(),
             is_rate_counted: AtomicBool::new(false),
+            open_write: Mutex::default(),
             deadline: self.deadline,
             admitted_at: self.admitted_at,
             state_index: self.state_index,

@@ -423,6 +423,7 @@ impl Gate {
             dependencies: Mutex::default(),
             counted_in: Mutex::default(),
             is_rate_counted: AtomicBool::new(false),
+            open_write: Mutex::default(),
             deadline,
             admitted_at: deadline::now(),
             state_index,
@@ -582,7 +583,6 @@ impl Gate {
         O: Operation,
         H: Handle<O>,
     {
-        let _write = call.begin_write()?;
         if is_scan(call.operation.method) {
             Box::pin(call.begin_scan()).await?;
         }

@@ -21,7 +21,6 @@ use crate::error::CallError;
 use crate::state::Caches;
 use crate::state::caller::Caller;
 use crate::state::tenant::Tenant;
-use crate::state::write_backlog::OpenWrite;
 
 #[derive(Clone, Copy)]
 enum ControlCall {
@@ -89,14 +88,6 @@ impl AdmittedCall {
         confined.map_or_else(|| Tenant::of_caller(&self.caller.binding), Tenant::of)
     }
 
-    /// Refuses a write of a key or secret while too many of its tenant's writes are overdue.
-    pub(super) fn begin_write(&self) -> Result<Option<OpenWrite<'_>>, CallError> {
-        let is_counted = matches!(ControlCall::of(self.operation), Some(ControlCall::Write))
-            && counts_for_instance(self.operation.permission);
-        let begin = || self.caches.write_backlog.begin(self.tenant(), deadline::now());
-        is_counted.then(begin).transpose()
-    }
-
     /// Counts the write of a counted login, a renewal or a logout. The caller's limit is not
     /// enough, because a tenant can name any number of callers.
     pub fn count_login_write(&self, tenant: InstanceId) -> Result<(), CallError> {
@@ -108,13 +99,17 @@ impl AdmittedCall {
         )
     }
 
-    /// Counts the call, once, against the limit of an instance in which it was authorized.
+    /// Counts the call, once, against the limits of an instance in which it was authorized.
     pub(super) fn count_for_instance(&self, instance: InstanceId) -> Result<(), CallError> {
         let Some(call) = ControlCall::of(self.operation) else { return Ok(()) };
         if !counts_for_instance(self.operation.permission)
             || self.is_rate_counted.load(Ordering::Relaxed)
         {
             return Ok(());
+        }
+        if matches!(call, ControlCall::Write) {
+            let write = self.caches.write_backlog.begin(instance, deadline::now())?;
+            *self.open_write.lock() = Some(write);
         }
         let (limiter, limits) = (&self.caches.rate_limiter, self.records().rate_limits()?);
         let (buckets, per_s) = match call {

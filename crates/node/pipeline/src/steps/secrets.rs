@@ -1,6 +1,6 @@
 //! Finds and authorizes the secret of a call.
 
-use twinkeep_core::access::{Permission, Scope};
+use twinkeep_core::access::{Permission, Resource, Scope};
 use twinkeep_core::id::{InstanceId, KeyId};
 use twinkeep_core::policy::{Request, Subject};
 use twinkeep_core::record::{InstanceRecord, KeyRecord, SHARED_NAME_LISTED_MAX};
@@ -125,9 +125,10 @@ impl AdmittedCall {
         if !is_reached {
             return Err(CallError::Denied(self.permission()));
         }
-        // Other calls are counted when their secret is authorized.
+        // Other calls are counted and noted when their secret is authorized.
         if self.operation.permission == Permission::ListSecrets {
             self.count_for_instance(id)?;
+            self.used_access.lock().push((Permission::ListSecrets, Resource::Instance(id)));
         }
         Ok(instance)
     }

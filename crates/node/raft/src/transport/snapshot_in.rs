@@ -60,9 +60,9 @@ pub(super) async fn install(
         _ => Err(malformed("only chunks follow the head of a snapshot")),
     });
     let limit = shared.config.snapshot_timeout;
-    let permit = permit(&shared.snapshots, from, limit).await?;
+    let mut permit = permit(&shared.snapshots, from, limit).await?;
     let signed = &head.signed_manifest;
-    let data = receive(&shared.snapshots, &permit, signed, chunks, limit, check).await?;
+    let data = receive(&shared.snapshots, &mut permit, signed, chunks, limit, check).await?;
     let response = shared.raft.install_full_snapshot(vote, data.into_snapshot()).await;
     let response = response.map_err(|fatal| stopped(&fatal))?;
     server.recheck_starts(starts_generation)?;
@@ -97,7 +97,7 @@ pub(crate) async fn fetch(
     use pb::fetch_snapshot_response::Part;
     let client = peer.client(Purpose::Snapshots);
     let (mut client, header) = client.map_err(|e| Status::unavailable(e.to_string()))?;
-    let permit = permit(snapshots, peer.node(), limit).await?;
+    let mut permit = permit(snapshots, peer.node(), limit).await?;
     let held_chunks = blocking(|| snapshots.held_chunks(&permit)).map_err(refused)?.into();
     let request =
         pb::FetchSnapshotRequest { header: Some(header), held_chunks, ..Default::default() };
@@ -111,13 +111,13 @@ pub(crate) async fn fetch(
         Some(Part::Chunk(chunk)) => Ok(chunk),
         _ => Err(malformed("only chunks follow the manifest of a snapshot")),
     });
-    receive(snapshots, &permit, &signed, chunks, limit, check).await
+    receive(snapshots, &mut permit, &signed, chunks, limit, check).await
 }
 
 /// Receives the files of a snapshot. Fails when nothing arrives for `limit`.
 async fn receive(
     snapshots: &Snapshots,
-    permit: &Permit,
+    permit: &mut Permit,
     signed: &[u8],
     chunks: impl Stream<Item = Result<pb::SnapshotChunk, Status>>,
     limit: Duration,

@@ -92,7 +92,7 @@ pub(super) async fn install(
     };
     // The connection may keep the stream for longer than the call.
     let progress = Arc::downgrade(sending);
-    let chunks = chunks(snapshot, needed, limit).map(move |chunk| {
+    let chunks = chunks(snapshot, needed.into_iter(), limit).map(move |chunk| {
         if let Some(sending) = progress.upgrade() {
             let mut left = sending.left.lock();
             *left = (left.0 - 1, Instant::now());
@@ -123,7 +123,9 @@ pub(super) fn fetched(
     let stored = newest.and_then(|newest| newest.stored().cloned());
     let snapshot = stored.ok_or_else(|| Status::not_found("this node has no snapshot"))?;
     let signed = Part::SignedManifest(snapshot.signed().encode().into());
-    let needed = snapshot.chunks_not_in(held);
+    // A slow peer must not keep a replaced snapshot here. It resumes with the newest one.
+    let sent = Arc::clone(&snapshot);
+    let needed = snapshot.chunks_not_in(held).into_iter().take_while(move |_| !sent.is_retired());
     let chunks = chunks(snapshot, needed, shared.config.snapshot_timeout).map(Part::Chunk);
     let parts = futures::stream::once(async { signed }).chain(chunks);
     Ok(parts.map(|part| Ok(pb::FetchSnapshotResponse { part: Some(part) })))
@@ -133,7 +135,7 @@ pub(super) fn fetched(
 /// manifest, or if the peer takes nothing for `limit`, since the snapshot's files stay until then.
 fn chunks(
     snapshot: Arc<Snapshot>,
-    numbers: Vec<u64>,
+    numbers: impl Iterator<Item = u64> + Send + 'static,
     limit: Duration,
 ) -> impl Stream<Item = pb::SnapshotChunk> + Send {
     let (chunks, read) = mpsc::channel(1);

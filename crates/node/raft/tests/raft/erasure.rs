@@ -26,7 +26,7 @@ fn ciphertext(name: &str) -> Vec<u8> {
     digest(&SHA256, name.as_bytes()).as_ref().to_vec()
 }
 
-fn create(name: &str, id: u8) -> Command {
+pub(crate) fn create(name: &str, id: u8) -> Command {
     create_with(name, [id; 16], ciphertext(name))
 }
 
@@ -59,7 +59,7 @@ pub(crate) fn create_with(name: &str, id: [u8; 16], ciphertext: Vec<u8>) -> Comm
     .into()
 }
 
-async fn apply(cluster: &Cluster, commands: Vec<Command>) -> u64 {
+pub(crate) async fn apply(cluster: &Cluster, commands: Vec<Command>) -> u64 {
     let batch = signed_as(&KEY, 1, "admin", commands);
     let done = cluster.node(1).propose(batch, soon()).await.unwrap();
     assert!(done.outcomes.iter().all(|one| matches!(one, Outcome::Applied(_))), "{done:?}");

@@ -338,3 +338,39 @@ async fn a_snapshot_without_a_data_nodes_signature_is_refused() {
     assert_eq!(status.code(), Code::InvalidArgument, "{status:?}");
     cluster.tick(to).await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn unfinished_snapshot_from_the_witness_does_not_outlast_an_erasure() {
+    use pb::install_snapshot_request::Part;
+    use twinkeep_testkit::records::{INSTANCE, create_instance, create_key};
+
+    use crate::erasure::{apply, create, delete};
+    let erasure_deadline = std::time::Duration::from_secs(4);
+    let cluster = Cluster::five(twinkeep_raft::Config { erasure_deadline, ..config() }).await;
+    apply(&cluster, vec![create_instance("main", INSTANCE), create_key(1), create("s", 1)]).await;
+    let snapshot = cluster.node(1).take_snapshot(soon()).await.unwrap();
+    let to = follower(&cluster);
+    let vote = pb::Vote { term: cluster.node(to).status().term + 1, node_id: 5, committed: true };
+    let all_but_one_chunk = |starts| {
+        let head = pb::InstallSnapshotHead {
+            header: Some(pb::Header { starts, ..header(5, to) }),
+            vote: Some(vote),
+            signed_manifest: snapshot.signed().encode().into(),
+        };
+        let chunk =
+            |number| pb::SnapshotChunk { number, data: snapshot.chunk(number).unwrap().into() };
+        let chunks = (1..snapshot.manifest().chunks()).map(chunk).map(Part::Chunk);
+        let parts = [Part::Head(head)].into_iter().chain(chunks);
+        let requests = parts.map(|part| pb::InstallSnapshotRequest { part: Some(part) });
+        futures::stream::iter(Vec::from_iter(requests))
+    };
+    let mut client = cluster.client(5, to);
+    let refusal = client.install_snapshot(all_but_one_chunk(Bytes::new())).await.unwrap_err();
+    let starts = Bytes::copy_from_slice(refusal.details());
+    client.install_snapshot(all_but_one_chunk(starts)).await.unwrap_err();
+    let inbox = cluster.machines[&to].folder.join("snapshots/work-inbox-5");
+    assert!(inbox.read_dir().unwrap().next().is_some());
+    apply(&cluster, vec![delete("s", [1; 16])]).await;
+    tokio::time::sleep(erasure_deadline).await;
+    assert!(!inbox.exists());
+}

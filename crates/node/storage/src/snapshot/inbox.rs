@@ -1,6 +1,6 @@
 //! Collects the chunks of a peer's snapshot, across any number of interrupted transfers.
 //!
-//! `inbox-<peer>/` has one file for each chunk, named by its digest. A chunk is therefore also
+//! `work-inbox-<peer>/` has one file for each chunk, named by its digest. A chunk is therefore also
 //! useful for the peer's next snapshot, and after a restart. Nothing here is synced: each chunk is
 //! verified again when the snapshot is assembled.
 
@@ -13,7 +13,8 @@ use super::manifest::{Digest, Manifest, Signed};
 use super::{Snapshot, SnapshotError, SnapshotStore};
 use crate::disk::{self, IoContext};
 
-pub(super) const PREFIX: &str = "inbox-";
+/// Begins like a work folder's name, so that the previous release deletes an inbox after a rollback.
+pub(super) const PREFIX: &str = "work-inbox-";
 
 /// A snapshot that a peer is sending. The caller opens only one at a time for each peer.
 pub struct Inbox<'a> {
@@ -76,16 +77,12 @@ impl SnapshotStore {
         Ok(names.iter().filter_map(|name| name.strip_prefix(PREFIX)?.parse().ok()).collect())
     }
 
-    /// Deletes a peer's inbox, which must not be open.
+    /// Deletes a peer's inbox. A running transfer into it fails.
     ///
     /// # Errors
     /// [`SnapshotError::Disk`] when files may remain.
     pub fn discard_inbox(&self, peer: u64) -> Result<(), SnapshotError> {
-        let folder = self.inbox_folder(peer);
-        if folder.exists() {
-            fs::remove_dir_all(&folder).at("remove", &folder)?;
-        }
-        Ok(())
+        remove(&self.inbox_folder(peer))
     }
 
     fn inbox_folder(&self, peer: u64) -> PathBuf {
@@ -139,7 +136,7 @@ impl Inbox<'_> {
             receiver.accept(receiver.next_chunk(), &chunk)?;
         }
         let snapshot = receiver.finish()?;
-        fs::remove_dir_all(&self.folder).at("remove", &self.folder)?;
+        remove(&self.folder)?;
         Ok(snapshot)
     }
 
@@ -153,6 +150,13 @@ impl Inbox<'_> {
             fs::remove_file(&path).ok();
         }
         is_intact
+    }
+}
+
+fn remove(folder: &Path) -> Result<(), SnapshotError> {
+    match fs::remove_dir_all(folder) {
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(()),
+        removed => Ok(removed.at("remove", folder)?),
     }
 }
 

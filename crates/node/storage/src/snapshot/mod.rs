@@ -156,6 +156,12 @@ impl Snapshot {
         Chunks::of(self, 0).try_for_each(|chunk| chunk.map(drop))
     }
 
+    /// Tells whether the files remain only because the snapshot is still in use.
+    #[must_use]
+    pub fn is_retired(&self) -> bool {
+        self.retired.load(Ordering::Acquire)
+    }
+
     pub(crate) fn folder(&self) -> &Path {
         &self.folder
     }
@@ -191,7 +197,7 @@ impl Snapshot {
 
 impl Drop for Snapshot {
     fn drop(&mut self) {
-        if self.retired.load(Ordering::Acquire) {
+        if self.is_retired() {
             self.remove_folder();
         }
     }

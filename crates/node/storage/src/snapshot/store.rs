@@ -2,7 +2,7 @@
 //!
 //! `<last entry>-<tag>/` is a complete snapshot, and `work-<n>/` is a snapshot that is being built
 //! or received. Work folders left by a crash are deleted at the next start.
-//! `inbox-<peer>/` has the chunks of an unfinished transfer, which survive a restart.
+//! `work-inbox-<peer>/` has the chunks of an unfinished transfer, which survive a restart.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -46,11 +46,11 @@ impl SnapshotStore {
         let mut kept = Vec::new();
         for name in disk::names(root)? {
             let folder = root.join(&name);
-            if name.starts_with(WORK_PREFIX) {
-                fs::remove_dir_all(&folder).at("remove", &folder)?;
+            if name.starts_with(super::inbox::PREFIX) {
                 continue;
             }
-            if name.starts_with(super::inbox::PREFIX) {
+            if name.starts_with(WORK_PREFIX) {
+                fs::remove_dir_all(&folder).at("remove", &folder)?;
                 continue;
             }
             match load(&folder, cluster) {

@@ -474,7 +474,7 @@ fn chunks_that_a_power_cut_damaged_are_sent_again() {
     let (from, to) = (Node::filled(1, 1, 10), Node::new(1, 2));
     let built = from.build();
     assert!(send(&built, &to.snapshots, 2).1.is_err());
-    for chunk in fs::read_dir(to.snapshots.root().join("inbox-1")).unwrap() {
+    for chunk in fs::read_dir(to.snapshots.root().join("work-inbox-1")).unwrap() {
         fs::write(chunk.unwrap().path(), b"").unwrap();
     }
     let refused = send(&built, &to.snapshots, usize::MAX).1.err();
