@@ -20,4 +20,4 @@ jobs:
       - uses: EmbarkStudios/cargo-deny-action@v2
         with:
           command: check advisories
-          rust-version: "1.95.0"
+          rust-version: "1.100.1"

@@ -15,7 +15,7 @@ jobs:
     timeout-minutes: 120
     # The tests need root, namespaces, FUSE and Debian's packages.
     container:
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       options: --privileged --init --cgroupns host
       volumes: [/var/lib/docker]
     steps:

@@ -20,7 +20,7 @@ jobs:
     timeout-minutes: 240
     # The packages need this distribution's C library or a newer one.
     container:
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       options: --privileged --init --cgroupns host
       volumes: [/var/lib/docker]
     defaults:

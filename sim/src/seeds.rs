@@ -168,7 +168,7 @@ impl Simulation {
         let next = AtomicU64::new(seeds.start);
         let take = |first| (first < seeds.end).then(|| end_of_part(first));
         let work = || {
-            while let Ok(first) = next.fetch_update(Ordering::Relaxed, Ordering::Relaxed, take) {
+            while let Ok(first) = next.try_update(Ordering::Relaxed, Ordering::Relaxed, take) {
                 if !run_part(first..end_of_part(first), on_line) {
                     return;
                 }

@@ -42,7 +42,8 @@ pub(crate) fn up() -> anyhow::Result<()> {
     if !compose.is_up() {
         compose.up(0)?;
     }
-    compose.forward(["cli", "cluster", "status"].map(String::from))?;
+    // The testbed is up even if a fault makes the status fail.
+    let _ = compose.forward(["cli", "cluster", "status"].map(String::from))?;
     let own = std::env::current_exe()?;
     println!(
         "\nThe testbed is up. Try:\n\n  export PATH={}:$PATH\n  twinkeep testbed kill zone a\n  \

@@ -22,7 +22,7 @@ impl Budget {
     /// Takes the token for a retry or hedge; `false` if none is left.
     pub(crate) fn spend(&self) -> bool {
         let spend = |left: i64| (left >= COST).then(|| left - COST);
-        self.0.fetch_update(Ordering::Relaxed, Ordering::Relaxed, spend).is_ok()
+        self.0.try_update(Ordering::Relaxed, Ordering::Relaxed, spend).is_ok()
     }
 
     /// Returns the number of whole tokens left.
@@ -34,7 +34,7 @@ impl Budget {
     pub(crate) fn refund(&self) {
         let refund = |left: i64| (left < FULL).then(|| left + 1);
         // `Err` means that the bucket is full.
-        self.0.fetch_update(Ordering::Relaxed, Ordering::Relaxed, refund).ok();
+        self.0.try_update(Ordering::Relaxed, Ordering::Relaxed, refund).ok();
     }
 }
 

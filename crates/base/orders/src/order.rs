@@ -193,8 +193,8 @@ pub(crate) fn date_time(unix_ms: UnixMs) -> Result<Datetime, OrderError> {
         time: Some(Time {
             hour: at.hour(),
             minute: at.minute(),
-            second: at.second(),
-            nanosecond: at.nanosecond(),
+            second: Some(at.second()),
+            nanosecond: Some(at.nanosecond()).filter(|nanos| *nanos != 0),
         }),
         offset: Some(Offset::Z),
     })
@@ -207,7 +207,8 @@ pub(crate) fn unix_ms(written: &Datetime) -> Result<UnixMs, OrderError> {
     };
     let month = Month::try_from(date.month).map_err(|_| wrong())?;
     let day = time::Date::from_calendar_date(date.year.into(), month, date.day);
-    let clock = time::Time::from_hms_nano(time.hour, time.minute, time.second, time.nanosecond);
+    let (second, nanos) = (time.second.unwrap_or(0), time.nanosecond.unwrap_or(0));
+    let clock = time::Time::from_hms_nano(time.hour, time.minute, second, nanos);
     let (Ok(day), Ok(clock)) = (day, clock) else { return Err(wrong()) };
     let nanos = OffsetDateTime::new_utc(day, clock).unix_timestamp_nanos();
     if nanos % 1_000_000 != 0 {

@@ -129,8 +129,9 @@ mod tests {
     }
 
     /// Expands a seed into a key pair, as the draft specifies.
+    #[expect(deprecated, reason = "aws-lc reads only the expanded form of a key")]
     fn expand(seed: &[u8]) -> EphemeralKey {
-        use ml_kem::{EncodedSizeUser as _, KemCore as _};
+        use ml_kem::{ExpandedKeyEncoding as _, KeyExport as _};
         use shake::digest::{ExtendableOutput as _, Update as _, XofReader as _};
 
         let mut stream = shake::Shake256::default().chain(seed).finalize_xof();
@@ -139,13 +140,14 @@ mod tests {
             stream.read(&mut bytes);
             bytes
         };
-        let (d, z) = (next().into(), next().into());
-        let (private, public) = ml_kem::MlKem768::generate_deterministic(&d, &z);
+        let seed = ml_kem::Seed::try_from(&[next(), next()].concat()[..]).unwrap();
+        let private = ml_kem::DecapsulationKey::<ml_kem::MlKem768>::from_seed(seed);
+        let public = private.encapsulation_key();
         let x25519 = PrivateKey::from_private_key(&X25519, &next()).unwrap();
         let x25519_public = x25519.compute_public_key().unwrap();
         EphemeralKey {
-            ml_kem: DecapsulationKey::new(&ML_KEM_768, &private.as_bytes()).unwrap(),
-            public: [public.as_bytes().as_slice(), x25519_public.as_ref()].concat(),
+            ml_kem: DecapsulationKey::new(&ML_KEM_768, &private.to_expanded_bytes()).unwrap(),
+            public: [public.to_bytes().as_slice(), x25519_public.as_ref()].concat(),
             x25519,
         }
     }

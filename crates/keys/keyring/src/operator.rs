@@ -66,7 +66,7 @@ impl FromStr for OperatorKey {
     fn from_str(text: &str) -> Result<Self, InvalidOperatorKey> {
         let (recipient, digits) =
             text.split_once(':').ok_or(InvalidOperatorKey("it has no colon"))?;
-        let parsed = age::x25519::Recipient::from_str(recipient).map_err(InvalidOperatorKey)?;
+        let parsed = crate::recovery::Recipient::from_str(recipient).map_err(InvalidOperatorKey)?;
         let mut signing = [0; 32];
         hex::decode_to_slice(digits, &mut signing)
             .map_err(|_| InvalidOperatorKey("the colon is not followed by 64 hex digits"))?;
@@ -212,7 +212,7 @@ mod tests {
     fn public_key_starts_with_a_usable_age_recipient() {
         let text = identity().public_key().to_string();
         let (recipient, _) = text.split_once(':').unwrap();
-        let recipient: age::x25519::Recipient = recipient.parse().unwrap();
+        let recipient: crate::recovery::Recipient = recipient.parse().unwrap();
         let sealed = age::encrypt(&recipient, b"share").unwrap();
         let plain: age::x25519::Identity = IDENTITY.parse().unwrap();
         assert_eq!(age::decrypt(&plain, &sealed).unwrap(), b"share");

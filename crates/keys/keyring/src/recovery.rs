@@ -146,6 +146,13 @@ pub enum RecoveryError {
     WrongKey,
 }
 
+/// An operator's public key.
+#[expect(
+    deprecated,
+    reason = "stored operator keys are X25519, and approvals are signed with them"
+)]
+pub(crate) type Recipient = age::x25519::Recipient;
+
 /// An operator's private key: an age identity (X25519). It also signs approvals; see
 /// [`crate::operator`].
 pub struct Identity(age::x25519::Identity);
@@ -153,6 +160,7 @@ pub struct Identity(age::x25519::Identity);
 impl Identity {
     /// Generates a new identity.
     #[must_use]
+    #[expect(deprecated, reason = "see `Recipient`")]
     pub fn generate() -> Self {
         Self(age::x25519::Identity::generate())
     }
@@ -300,17 +308,14 @@ impl Bundle {
 }
 
 /// Parses the operators' keys, and rejects duplicate operators.
-fn check_operators(
-    operators: &[Operator],
-    quorum: Quorum,
-) -> Result<Vec<age::x25519::Recipient>, BundleError> {
+fn check_operators(operators: &[Operator], quorum: Quorum) -> Result<Vec<Recipient>, BundleError> {
     if operators.len() != usize::from(quorum.shares()) {
         let (shares, operators) = (quorum.shares(), operators.len());
         return Err(BundleError::OperatorCount { shares, operators });
     }
     let mut recipients = Vec::with_capacity(operators.len());
     for (at, operator) in operators.iter().enumerate() {
-        let recipient = age::x25519::Recipient::from_str(operator.recipient.trim())
+        let recipient = Recipient::from_str(operator.recipient.trim())
             .map_err(|reason| BundleError::Recipient { operator: operator.name.clone(), reason })?;
         let same = |other: &Operator| {
             other.name == operator.name || other.signing_key == operator.signing_key
@@ -326,7 +331,7 @@ fn check_operators(
 fn encrypt(
     share: &ShareText,
     operator: &Operator,
-    recipient: &age::x25519::Recipient,
+    recipient: &Recipient,
 ) -> Result<EncryptedShare, BundleError> {
     let age = age::encrypt(recipient, share.danger_expose().as_bytes())?;
     Ok(EncryptedShare { operator: operator.name.clone(), recipient: recipient.to_string(), age })

@@ -65,7 +65,7 @@ pub enum Error {
 pub struct Lock(Kind);
 
 enum Kind {
-    PublicKey(x25519::Recipient),
+    PublicKey(crate::recovery::Recipient),
     Passphrase(Zeroizing<String>),
 }
 

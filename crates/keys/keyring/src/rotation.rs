@@ -266,7 +266,7 @@ fn check_files(handout: &Handout, bundle: &Bundle) -> Result<(), RotationError> 
 }
 
 fn encrypt(holder: &Operator, share: &ShareText) -> Result<HeldShare, BundleError> {
-    let recipient = age::x25519::Recipient::from_str(&holder.recipient)
+    let recipient = crate::recovery::Recipient::from_str(&holder.recipient)
         .map_err(|reason| BundleError::Recipient { operator: holder.name.clone(), reason })?;
     let age = age::encrypt(&recipient, share.danger_expose().as_bytes())?;
     Ok(HeldShare { holder: holder.name.clone(), age })

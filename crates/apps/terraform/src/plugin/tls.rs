@@ -94,7 +94,12 @@ mod tests {
         for (identity, is_accepted) in
             [(Some(terraform), true), (Some(other), false), (None, false)]
         {
-            let builder = ClientConfig::builder().with_root_certificates(roots.clone());
+            let provider = Arc::new(crypto::aws_lc_rs::default_provider());
+            let builder = ClientConfig::builder_with_provider(provider);
+            let builder = builder
+                .with_safe_default_protocol_versions()
+                .unwrap()
+                .with_root_certificates(roots.clone());
             let config = match identity {
                 Some(own) => {
                     let key = PrivatePkcs8KeyDer::from(own.signing_key.serialize_der());

@@ -33,7 +33,7 @@ impl BatchState {
 
     pub(super) fn charge(&self, cost: u32) -> Result<(), OverLimit> {
         let left = |left: u32| left.checked_sub(cost);
-        match self.cost_left.fetch_update(Ordering::Relaxed, Ordering::Relaxed, left) {
+        match self.cost_left.try_update(Ordering::Relaxed, Ordering::Relaxed, left) {
             Ok(_) => Ok(()),
             Err(left) => Err(OverLimit {
                 field: "cost of the batch",

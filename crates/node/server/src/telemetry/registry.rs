@@ -133,7 +133,7 @@ impl Recorder for Registry {
                 _ => None,
             },
         );
-        found.map_or_else(Counter::noop, Counter::from_arc)
+        found.map_or_else(Counter::noop, |counter| Counter::from_arc(counter))
     }
 
     fn register_gauge(&self, key: &Key, _: &Metadata<'_>) -> Gauge {
@@ -145,7 +145,7 @@ impl Recorder for Registry {
                 _ => None,
             },
         );
-        found.map_or_else(Gauge::noop, Gauge::from_arc)
+        found.map_or_else(Gauge::noop, |gauge| Gauge::from_arc(gauge))
     }
 
     fn register_histogram(&self, key: &Key, _: &Metadata<'_>) -> metrics::Histogram {
@@ -154,7 +154,7 @@ impl Recorder for Registry {
             Cell::Histogram(cell) => Some(Arc::clone(cell)),
             _ => None,
         });
-        found.map_or_else(metrics::Histogram::noop, metrics::Histogram::from_arc)
+        found.map_or_else(metrics::Histogram::noop, |found| metrics::Histogram::from_arc(found))
     }
 }
 

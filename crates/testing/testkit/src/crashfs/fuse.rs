@@ -3,12 +3,13 @@
 
 use std::ffi::OsStr;
 use std::sync::Arc;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, UNIX_EPOCH};
 
 use fuser::{
-    BsdFileFlags, Errno, FileAttr, FileHandle, FileType, Filesystem, FopenFlags, Generation,
-    INodeNo, LockOwner, OpenFlags, RenameFlags, ReplyAttr, ReplyCreate, ReplyData, ReplyDirectory,
-    ReplyEmpty, ReplyEntry, ReplyOpen, ReplyStatfs, ReplyWrite, Request, TimeOrNow, WriteFlags,
+    Errno, FileAttr, FileHandle, FileType, Filesystem, FopenFlags, Generation, INodeNo, LockOwner,
+    Mode, OpenFlags, Owner, RenameFlags, ReplyAttr, ReplyCreate, ReplyData, ReplyDirectory,
+    ReplyEmpty, ReplyEntry, ReplyOpen, ReplyStatfs, ReplyWrite, Request, SecurityContext, SetAttr,
+    WriteFlags,
 };
 use parking_lot::Mutex;
 
@@ -111,18 +112,9 @@ impl Filesystem for Fuse {
         &self,
         _: &Request,
         ino: INodeNo,
-        mode: Option<u32>,
-        _uid: Option<u32>,
-        _gid: Option<u32>,
-        size: Option<u64>,
-        _atime: Option<TimeOrNow>,
-        _mtime: Option<TimeOrNow>,
-        _ctime: Option<SystemTime>,
+        SetAttr { mode, size, .. }: SetAttr,
         _: Option<FileHandle>,
-        _crtime: Option<SystemTime>,
-        _chgtime: Option<SystemTime>,
-        _bkuptime: Option<SystemTime>,
-        _flags: Option<BsdFileFlags>,
+        _kill_suid_gid: bool,
         reply: ReplyAttr,
     ) {
         let mut disk = self.disk.lock();
@@ -130,8 +122,8 @@ impl Filesystem for Fuse {
             Some(size) => place(size).and_then(|len| disk.resize(ino.0, len)),
             None => Ok(()),
         };
-        let changed =
-            resized.and_then(|()| mode.map_or(Ok(()), |mode| disk.set_rights(ino.0, mode)));
+        let changed = resized
+            .and_then(|()| mode.map_or(Ok(()), |mode| disk.set_rights(ino.0, mode.bits().into())));
         match changed.and_then(|()| attributes(&disk, ino.0)) {
             Ok(attributes) => reply.attr(&TTL, &attributes),
             Err(error) => reply.error(error),
@@ -143,12 +135,14 @@ impl Filesystem for Fuse {
         _: &Request,
         parent: INodeNo,
         name: &OsStr,
-        mode: u32,
-        _umask: u32,
+        mode: Mode,
+        _umask: Mode,
+        _: Owner,
+        _: &[SecurityContext<'_>],
         reply: ReplyEntry,
     ) {
         let mut disk = self.disk.lock();
-        let made = disk.make(parent.0, name, libc::S_IFDIR | mode);
+        let made = disk.make(parent.0, name, libc::S_IFDIR | u32::from(mode.bits()));
         reply_entry(&disk, made, reply);
     }
 
@@ -157,13 +151,17 @@ impl Filesystem for Fuse {
         _: &Request,
         parent: INodeNo,
         name: &OsStr,
-        mode: u32,
-        _umask: u32,
+        kind: FileType,
+        mode: Mode,
+        _umask: Mode,
         _device: u32,
+        _: Owner,
+        _: &[SecurityContext<'_>],
         reply: ReplyEntry,
     ) {
         let mut disk = self.disk.lock();
-        let made = disk.make(parent.0, name, mode);
+        let kind = if kind == FileType::Socket { libc::S_IFSOCK } else { libc::S_IFREG };
+        let made = disk.make(parent.0, name, kind | u32::from(mode.bits()));
         reply_entry(&disk, made, reply);
     }
 
@@ -172,13 +170,16 @@ impl Filesystem for Fuse {
         _: &Request,
         parent: INodeNo,
         name: &OsStr,
-        mode: u32,
-        _umask: u32,
-        _flags: i32,
+        mode: Mode,
+        _umask: Mode,
+        _: OpenFlags,
+        _kill_suid_gid: bool,
+        _: Owner,
+        _: &[SecurityContext<'_>],
         reply: ReplyCreate,
     ) {
         let mut disk = self.disk.lock();
-        let made = disk.make(parent.0, name, mode);
+        let made = disk.make(parent.0, name, libc::S_IFREG | u32::from(mode.bits()));
         match made.and_then(|ino| attributes(&disk, ino)) {
             Ok(attributes) => {
                 let flags = FopenFlags::FOPEN_DIRECT_IO;
@@ -210,6 +211,7 @@ impl Filesystem for Fuse {
         to: INodeNo,
         new_name: &OsStr,
         flags: RenameFlags,
+        _: Option<Owner>,
         reply: ReplyEmpty,
     ) {
         // The kernel has looked for what must not be replaced.
@@ -220,7 +222,7 @@ impl Filesystem for Fuse {
     }
 
     /// Bypasses the page cache: a write reaches the model before `write` returns.
-    fn open(&self, _: &Request, _: INodeNo, _: OpenFlags, reply: ReplyOpen) {
+    fn open(&self, _: &Request, _: INodeNo, _: OpenFlags, _kill_suid_gid: bool, reply: ReplyOpen) {
         reply.opened(FileHandle(0), FopenFlags::FOPEN_DIRECT_IO);
     }
 
