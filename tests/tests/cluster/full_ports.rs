@@ -8,7 +8,7 @@ use tonic::transport::Endpoint;
 use twinkeep_client::v1;
 use twinkeep_net::Connector;
 use twinkeep_pki::{pem, tls};
-use twinkeep_tests::{Cluster, eventually, in_private_network};
+use twinkeep_tests::{Cluster, eventually, in_private_network, until};
 
 const CURL: &str = "curl -sS -m 30 --noproxy '*' --cacert callers/endpoint-root.pem";
 /// More than the 16 spare connections of a node with 1,024 files.
@@ -93,4 +93,46 @@ async fn probes_and_operators_are_served_and_other_callers_are_told_the_limit() 
         ensure!(post("shop", "GetCallerIdentity")?.starts_with("HTTP/1.1 200"));
         Ok(())
     })
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn tenant_that_fills_a_port_yields_connections_to_another() -> Result<()> {
+    const PORT_SIZE: usize = 6;
+    let cluster = Cluster::start_with(&["--topology", "1"]).await?;
+    cluster.succeeds(
+        "admin() { twinkeep --as admin \"$@\"; }
+         for name in greedy modest; do
+             admin instance create $name
+             admin access grant $name --role KEY_USER --instance $name
+             admin access issue-certificate $name --out $name
+             cp $name/$name.pem $name/$name.key callers
+         done",
+    )?;
+    let node = cluster.node("a1")?;
+    let limit =
+        format!(r"sed -i -E 's/^\[api\]/&\nconnections-max = {PORT_SIZE}/' a1/twinkeepd.toml");
+    cluster.restart_after(node, &limit)?;
+    // Each client has its own connection, which stays open.
+    let mut clients = Vec::new();
+    let mut connect = async |caller: &str| {
+        let client = cluster.client_at(caller, node)?;
+        client.get_caller_identity(v1::GetCallerIdentityRequest::default()).await?;
+        clients.push(client);
+        anyhow::Ok(())
+    };
+    until(async || {
+        Ok(cluster.client_at("greedy", node)?.get_caller_identity(Default::default()).await?)
+    })
+    .await?;
+    let mut accepted = 0;
+    let refusal = loop {
+        match connect("greedy").await {
+            Ok(()) => accepted += 1,
+            Err(refusal) => break refusal.to_string(),
+        }
+        ensure!(accepted <= PORT_SIZE, "the port has no limit");
+    };
+    ensure!(refusal.contains("no free connection"), "{refusal}");
+    connect("modest").await?;
+    connect("modest").await
 }

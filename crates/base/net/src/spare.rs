@@ -3,11 +3,13 @@
 //! The sender of a connection is known only after its first call. So any connection may take a
 //! spare slot, and loses that slot to a newer connection unless an operator has called on it.
 
-use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::task::Context;
 use std::time::Duration;
+use std::{fmt, io};
 
+use futures::FutureExt as _;
+use futures::future::BoxFuture;
 use futures::task::AtomicWaker;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
@@ -86,9 +88,28 @@ pub struct SpareSlot {
 
 #[derive(Debug)]
 enum State {
-    Spare { _permit: OwnedSemaphorePermit, is_kept: bool },
-    Regular { _permit: OwnedSemaphorePermit },
+    Spare {
+        _permit: OwnedSemaphorePermit,
+        is_kept: bool,
+    },
+    /// Another connection is being closed for this one.
+    Waiting {
+        _permit: OwnedSemaphorePermit,
+        regular: Queued,
+    },
+    Regular {
+        _permit: OwnedSemaphorePermit,
+    },
     Closed,
+}
+
+/// A place in the queue for a regular slot.
+struct Queued(BoxFuture<'static, OwnedSemaphorePermit>);
+
+impl fmt::Debug for Queued {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Queued")
+    }
 }
 
 impl SpareSlot {
@@ -96,12 +117,35 @@ impl SpareSlot {
     /// within the port's limit.
     pub fn try_promote(&self) -> bool {
         let mut state = self.state();
-        if matches!(*state, State::Spare { .. })
-            && let Ok(permit) = Arc::clone(&self.regular).try_acquire_owned()
-        {
+        let permit = match &mut *state {
+            State::Spare { .. } => Arc::clone(&self.regular).try_acquire_owned().ok(),
+            State::Waiting { regular, .. } => regular.0.as_mut().now_or_never(),
+            State::Regular { .. } | State::Closed => None,
+        };
+        if let Some(permit) = permit {
             *state = State::Regular { _permit: permit };
         }
-        matches!(*state, State::Regular { .. })
+        matches!(*state, State::Waiting { .. } | State::Regular { .. })
+    }
+
+    /// Queues for the next regular slot that becomes free, and counts as regular meanwhile.
+    pub(crate) fn queue_for_regular(&self) {
+        let mut state = self.state();
+        *state = match std::mem::replace(&mut *state, State::Closed) {
+            State::Spare { _permit, .. } => {
+                let regular = Arc::clone(&self.regular);
+                let waiting = tokio::task::unconstrained(async move { permit(&regular).await });
+                State::Waiting { _permit, regular: Queued(waiting.boxed()) }
+            }
+            other => other,
+        };
+        drop(state);
+        // The first attempt takes the place in the queue.
+        self.try_promote();
+    }
+
+    pub(crate) fn is_regular(&self) -> bool {
+        matches!(*self.state(), State::Regular { .. })
     }
 
     /// Protects an operator's connection from newer connections.
@@ -130,7 +174,7 @@ impl SpareSlot {
             State::Closed => {
                 Err(io::Error::new(io::ErrorKind::ConnectionAborted, "the port is full"))
             }
-            State::Spare { .. } | State::Regular { .. } => Ok(()),
+            State::Spare { .. } | State::Waiting { .. } | State::Regular { .. } => Ok(()),
         }
     }
 
@@ -191,6 +235,17 @@ mod tests {
         newer.keep();
         pool.take().await;
         assert!(is_closed(&operator) && !is_closed(&newer));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn queued_connection_gets_the_next_regular_slot() {
+        let regular = Arc::new(Semaphore::new(0));
+        let mut pool = SparePool::new(2, Arc::clone(&regular));
+        let (queued, other) = (pool.take().await, pool.take().await);
+        queued.queue_for_regular();
+        assert!(queued.try_promote() && !queued.is_regular());
+        regular.add_permits(1);
+        assert!(!other.try_promote() && queued.try_promote() && queued.is_regular());
     }
 
     #[tokio::test(start_paused = true)]

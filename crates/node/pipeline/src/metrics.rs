@@ -249,8 +249,8 @@ pub fn describe() {
     );
     describe_counter!(
         EVICTED_CONNECTIONS_TOTAL,
-        "Connections that the node closed for their memory, by `limit`: `stalled`, \
-         `unauthenticated`, `caller`, `instance` or `node`. The log names the caller"
+        "Connections that the node closed for their memory or their number, by `limit`: `stalled`, \
+         `unauthenticated`, `caller`, `instance`, `node` or `connections`. The log names the caller"
     );
 }
 

@@ -33,7 +33,7 @@ pub(super) const STALLED_BYTES: usize = 4 << 20;
 
 /// The memory of one connection.
 pub struct Account {
-    port: Budget,
+    pub(super) port: Budget,
     pub(super) id: u64,
     pub(super) info: Option<ConnectInfo>,
     pub(super) owner: OnceLock<Arc<Owner>>,
@@ -126,7 +126,9 @@ impl Account {
     /// Counts the connection against a caller and its instance, unless it has an owner.
     pub fn set_owner(self: &Arc<Self>, caller: &CallerName, instance: u64) {
         if let Some(ledger) = &self.port.ledger {
-            self.owner.get_or_init(|| ledger.owner(caller, instance));
+            if self.owner.set(ledger.owner(caller, instance)).is_ok() {
+                self.port.owned.add(self);
+            }
             ledger.book(self);
         }
     }

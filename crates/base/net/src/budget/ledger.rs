@@ -40,6 +40,8 @@ pub enum Limit {
     Instance,
     /// All callers held too much.
     Node,
+    /// The port was full, and its instance had the most connections.
+    Connections,
 }
 
 /// What a ledger reports, for metrics.
@@ -201,7 +203,7 @@ impl State {
         let counts = |entry: &&Entry| match limit {
             Limit::Node => true,
             Limit::Instance => Arc::ptr_eq(&entry.owner.instance, &owner.instance),
-            Limit::Caller | Limit::Unauthenticated | Limit::Stalled => {
+            Limit::Caller | Limit::Unauthenticated | Limit::Stalled | Limit::Connections => {
                 Arc::ptr_eq(&entry.owner, owner)
             }
         };
@@ -223,6 +225,11 @@ impl Entry {
 impl Owner {
     pub(super) fn is_short(&self) -> bool {
         self.shares().iter().any(|share| share.held() >= share.sizes.short)
+    }
+
+    /// Returns a number that the callers of one instance share.
+    pub(super) fn instance_key(&self) -> usize {
+        Arc::as_ptr(&self.instance).addr()
     }
 
     pub(super) fn message_pools(&self) -> [Arc<Semaphore>; 2] {
@@ -247,8 +254,14 @@ impl Share {
 
 impl Limit {
     /// All limits.
-    pub const ALL: [Self; 5] =
-        [Self::Stalled, Self::Unauthenticated, Self::Caller, Self::Instance, Self::Node];
+    pub const ALL: [Self; 6] = [
+        Self::Stalled,
+        Self::Unauthenticated,
+        Self::Caller,
+        Self::Instance,
+        Self::Node,
+        Self::Connections,
+    ];
 
     /// Returns the label in metrics.
     #[must_use]
@@ -259,6 +272,7 @@ impl Limit {
             Self::Caller => "caller",
             Self::Instance => "instance",
             Self::Node => "node",
+            Self::Connections => "connections",
         }
     }
 }
@@ -269,6 +283,12 @@ impl fmt::Display for Limit {
             Self::Stalled => {
                 let seconds = STALL_TIMEOUT.as_secs();
                 return write!(f, "it read no response for {seconds} s; read or cancel each call");
+            }
+            Self::Connections => {
+                return f.write_str(
+                    "the port is full, and its instance has the most connections; reuse \
+                     connections, or raise connections-max",
+                );
             }
             Self::Unauthenticated => ("unauthenticated connections", UNKNOWN.max),
             Self::Caller => ("its caller", CALLER.max),

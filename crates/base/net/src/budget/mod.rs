@@ -23,6 +23,7 @@ mod frames;
 mod ledger;
 mod request;
 mod response;
+mod slots;
 mod socket;
 #[cfg(test)]
 mod tests;
@@ -49,6 +50,7 @@ pub struct Budget {
     connection_message_bytes: usize,
     /// `None` on the peer port, whose connections are never closed for their memory.
     ledger: Option<Arc<Ledger>>,
+    owned: Arc<slots::Owned>,
 }
 
 impl Budget {
@@ -60,6 +62,7 @@ impl Budget {
             message_bytes: Arc::new(Semaphore::new(bytes)),
             connection_message_bytes: connection_bytes.min(bytes),
             ledger: None,
+            owned: Arc::default(),
         }
     }
 

@@ -557,7 +557,8 @@ impl Gate {
         Ok(CheckedCaller { authenticated, caller, permit, state_index })
     }
 
-    /// Admits only operators on a connection that is over the port's limit.
+    /// Admits a connection that is over the port's limit for an operator, or in place of one of an
+    /// instance that has more.
     fn check_connection(&self, peer: &Peer, sender: &Authenticated) -> Result<(), CallError> {
         let Some(slot) = peer.spare.as_ref().filter(|slot| !slot.try_promote()) else {
             return Ok(());
@@ -565,7 +566,8 @@ impl Gate {
         let caller = self.caches.records.caller_in(&sender.name, sender.instance())?;
         let has = |permission| caller.rights.allow(permission, Resource::Cluster);
         if !has(Permission::GetClusterStatus) && !has(Permission::Unseal) {
-            return Err(CallError::ConnectionsFull);
+            let has_slot = peer.account.as_ref().is_some_and(|one| one.displace_larger_instance());
+            return has_slot.then_some(()).ok_or(CallError::ConnectionsFull);
         }
         slot.keep();
         Ok(())
