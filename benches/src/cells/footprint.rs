@@ -86,7 +86,7 @@ async fn open_streams(
 
 /// Kills a node, starts it on the server's core and asks it to encrypt until it does. `wrapper` is
 /// a command that runs the node, or empty.
-pub(super) async fn restart(
+pub(crate) async fn restart(
     nodes: &Nodes,
     node: &Node,
     wrapper: &[&str],

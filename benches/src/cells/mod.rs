@@ -11,7 +11,7 @@ mod console;
 mod control;
 mod external;
 mod fairness;
-mod footprint;
+pub(crate) mod footprint;
 mod front_ends;
 mod hotpath;
 mod instance_api;

@@ -104,16 +104,20 @@ fn secret_name(number: u32) -> String {
 
 /// Creates a secret and a key in the first instance for each number.
 async fn add_records(nodes: &Nodes, numbers: Range<u32>) -> anyhow::Result<()> {
+    add_secrets(nodes, numbers.clone()).await?;
+    key_count::create(nodes, numbers.len()).await.map(drop)
+}
+
+pub(super) async fn add_secrets(nodes: &Nodes, numbers: Range<u32>) -> anyhow::Result<()> {
     nodes.pin(&[cores::SERVER, cores::LOAD])?;
-    let (cluster, count) = (nodes.cluster(), numbers.len());
+    let cluster = nodes.cluster();
     let client = cluster.client(APP)?.with_deadline(LOADING_CALL_MAX);
     let instance = cluster.first_instance()?;
     let create = |number| client.create_secret(new_secret(&instance, secret_name(number)));
     // The first secret creates the default key.
     create(numbers.start).await?;
     let created = stream::iter(numbers.skip(1)).map(create).buffer_unordered(LOADING_IN_FLIGHT);
-    created.try_for_each(async |_| Ok(())).await?;
-    key_count::create(nodes, count).await.map(drop)
+    Ok(created.try_for_each(async |_| Ok(())).await?)
 }
 
 /// Creates an instance for each number but 0, which stands for the cluster's first instance.

@@ -11,6 +11,7 @@ mod neighbor;
 mod rates;
 mod rewrap;
 mod rotation;
+mod size;
 mod skipped;
 
 use std::path::PathBuf;
@@ -64,6 +65,13 @@ pub struct ScaleOptions {
         value_parser = clap::value_parser!(u32).range(100..=1_000_000)
     )]
     rewrap_keys: u32,
+    /// The number of keys that `size` compares with a tenth as many.
+    #[arg(
+        long,
+        default_value_t = 1_000_000,
+        value_parser = clap::value_parser!(u32).range(1000..=1_000_000)
+    )]
+    keys: u32,
     /// The number of changes that the restore of `backup` replays.
     #[arg(
         long,
@@ -105,6 +113,9 @@ enum Part {
     Skipped,
     /// KMIP Locate and Get through an agent, by the number of objects; at most 125,000
     Kmip,
+    /// Lists, backup, restore, root rotation, catch-up and restart on 1+1+1, by the number of keys;
+    /// runs only on request
+    Size,
 }
 
 /// Runs the chosen parts, and saves the report after each.
@@ -144,7 +155,8 @@ async fn measure(options: &ScaleOptions) -> anyhow::Result<()> {
 }
 
 async fn run_part(part: Part, options: &ScaleOptions, report: &mut Report) -> anyhow::Result<()> {
-    let mut arguments = vec!["--topology", options.topology.as_str()];
+    let topology = if matches!(part, Part::Size) { "1+1+1" } else { &options.topology };
+    let mut arguments = vec!["--topology", topology];
     if matches!(part, Part::Skipped | Part::Kmip) {
         // With the default timeouts, loading fails on a busy machine.
         arguments.extend(["--timing-profile", "wide-area"]);
@@ -160,6 +172,7 @@ async fn run_part(part: Part, options: &ScaleOptions, report: &mut Report) -> an
         Part::Rotation => rotation::run(&nodes, options.rotating_secrets, report).await,
         Part::Skipped => skipped::run(&nodes, options.records, report).await,
         Part::Kmip => kmip::run(&nodes, options.records, report).await,
+        Part::Size => size::run(nodes, options.keys, report).await,
         Part::Idle => backup::idle(&nodes, report).await,
     }
 }
