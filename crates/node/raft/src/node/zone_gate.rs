@@ -123,9 +123,12 @@ impl Shared {
     pub(super) async fn track_durability(&self, leader: &Leader) {
         let mut metrics = self.raft.metrics();
         let mut own_applied = self.applied.clone();
-        // The previous leader may have failed between an entry and its marker.
-        let last = observe(&self.raft, |metrics| metrics.last_log_index).unwrap_or(0);
-        self.replication.last_created.store(last, Ordering::Release);
+        // The previous leader may have failed between an entry and its marker. The first leader
+        // has no predecessor, and cannot sign a marker until `init` has returned.
+        if leader.led.term > 1 {
+            let last = observe(&self.raft, |metrics| metrics.last_log_index).unwrap_or(0);
+            self.replication.last_created.store(last, Ordering::Release);
+        }
         while self.led_term() == Some(leader.led.term) {
             let status = self.evaluate(leader);
             let is_waiting = status.is_some_and(|status| status.released < self.applied_index());
