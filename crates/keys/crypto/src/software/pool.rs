@@ -103,7 +103,8 @@ impl Pool {
         // The wait of the caller's oldest job estimates that of the new one.
         let now = Instant::now();
         let time_left = call.deadline().saturating_duration_since(now);
-        let oldest = queue.jobs.oldest_of(call.caller());
+        // A call that is already late fails with its own error.
+        let oldest = queue.jobs.oldest_of(call.caller()).filter(|_| !time_left.is_zero());
         let is_late = oldest.is_some_and(|(queued, _)| now - *queued > time_left / 2);
         if waiting >= WAITING_MAX || own >= WAITING_OF_ONE_MAX || is_late {
             return Err(Error::Unavailable(Unavailable::Busy { waiting }));
