@@ -60,9 +60,9 @@ groups:
         # A cluster in one zone has no other writes. The two alerts above cover the other modes.
         expr: >-
           sum(rate(twinkeep_raft_writes_total{job="twinkeep", durability="single_zone"}[10m]))
-          / sum(rate(twinkeep_raft_writes_total{job="twinkeep"}[10m])) > 0.01
-          and on() sum(twinkeep_raft_writes_total{job="twinkeep", durability!="single_zone"}) > 0
-          and on() min_over_time(cluster:twinkeep_raft_is_in_sync:newest[10m]) == 1
+          / sum(rate(twinkeep_raft_writes_total{job="twinkeep"}[10m]))
+          * on() sgn(sum(twinkeep_raft_writes_total{job="twinkeep", durability!="single_zone"}))
+          * on() min_over_time(cluster:twinkeep_raft_is_in_sync:newest[10m]) > 0.01
         for: 10m
         labels:
           severity: warning
