@@ -109,9 +109,9 @@ async fn cli_warns_when_access_is_only_for_login_roles() -> anyhow::Result<()> {
         let put = format!("login-role put approle/{name} --caller {name}");
         warns(tenant, &format!("grant {name} --role KEY_USER"), false)?;
         cluster.until_caught_up().await?;
-        warns(who, &put, true)?;
-        cluster.until_caught_up().await?;
+        // The name has no credential that could lose this access; otherwise the role is refused.
         warns(who, &put, false)?;
+        cluster.until_caught_up().await?;
         warns(who, &format!("grant {name} --role AUDITOR"), true)?;
     }
     warns(tenant, "login-role put approle/foreign --caller foreign", false)

@@ -254,7 +254,7 @@ mod tests {
         let request = MUST_BE_SIGNED.iter().fold(http::Request::post("/"), |request, name| {
             request.header(*name, "2030-01-31T12:00:00Z")
         });
-        request.header(AUTHORIZATION, authorization).body(()).unwrap().into_parts().0
+        request.header(AUTHORIZATION, authorization.as_bytes()).body(()).unwrap().into_parts().0
     }
 
     #[test]
