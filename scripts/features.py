@@ -29,8 +29,8 @@ rust-version.workspace = true
 license.workspace = true
 publish.workspace = true
 
-[lints]
-workspace = true
+[lints.cargo]
+unused_dependencies = "allow"
 
 [lib]
 test = false

@@ -54,7 +54,6 @@ enum Inside {
 }
 
 /// Runs the command that this process's arguments name.
-#[must_use]
 pub fn main() -> ExitCode {
     act(Arguments::parse().command).unwrap_or_else(|error| {
         eprintln!("twinkeep testbed: {error:#}");

@@ -62,7 +62,6 @@ pub struct SeedResult {
 
 impl SeedResult {
     /// Prints the result, and fails if an invariant was violated.
-    #[must_use]
     pub fn show(self) -> ExitCode {
         print!("{}", self.event_log);
         let Some(violation) = self.violation else { return ExitCode::SUCCESS };
@@ -126,7 +125,6 @@ impl Simulation {
 
     /// Runs seeds on all processors. If `UNTIL` is set, stops at the first violation that contains
     /// its text. If `REPORTS` is set, writes a report into that folder.
-    #[must_use]
     pub fn run(&self, seeds: Range<u64>) -> ExitCode {
         let until = std::env::var("UNTIL").ok().filter(|words| !words.is_empty());
         let (began, count) = (Instant::now(), seeds.end - seeds.start);

@@ -7,10 +7,11 @@ use std::sync::OnceLock;
 use anyhow::{Context, ensure};
 
 /// The packages of the shipped programs, of the client examples, and of the tool that delays syncs.
-const PACKAGES: [&str; 7] = [
+const PACKAGES: [&str; 8] = [
     "twinkeep-cli",
     "twinkeep-server",
     "twinkeep-pkcs11",
+    "twinkeep-pkcs11-module",
     "twinkeep-terraform",
     "twinkeep-client",
     "twinkeep-sync-delay",
@@ -20,7 +21,7 @@ const PACKAGES: [&str; 7] = [
 /// Returns the path of one of our programs.
 ///
 /// `TWINKEEP_TEST_PROGRAMS` names a directory of programs that are built already. Otherwise they
-/// are next to this executable, and under cargo they are brought up to date first:
+/// are in the directory of this executable's profile, and under cargo they are brought up to date first:
 /// `cargo test -p X` does not build the binaries of other packages.
 pub fn program(name: &str) -> anyhow::Result<PathBuf> {
     let folder = match std::env::var_os("TWINKEEP_TEST_PROGRAMS") {
@@ -34,16 +35,15 @@ pub fn program(name: &str) -> anyhow::Result<PathBuf> {
 
 /// Returns the path of the PKCS#11 module that applications load.
 pub fn pkcs11_module() -> anyhow::Result<PathBuf> {
-    const NAME: &str = "libtwinkeep_pkcs11_module.so";
-    // Cargo leaves the library of a dependency beside the tests.
-    let beside = std::env::current_exe()?.with_file_name(NAME);
-    if beside.exists() { Ok(beside) } else { program(NAME) }
+    program("libtwinkeep_pkcs11_module.so")
 }
 
 fn up_to_date() -> anyhow::Result<PathBuf> {
     static BUILT: OnceLock<Result<(), String>> = OnceLock::new();
     let own = std::env::current_exe()?;
-    let folder = own.ancestors().skip(1).find(|folder| !folder.ends_with("deps"));
+    // A test is in `PROFILE/build/PACKAGE/HASH/out`, and a benchmark in `PROFILE`.
+    let is_test = own.parent().is_some_and(|folder| folder.ends_with("out"));
+    let folder = own.ancestors().nth(if is_test { 5 } else { 1 });
     let folder = folder.context("this program is in no directory")?;
     let built = BUILT.get_or_init(|| build(folder).map_err(|error| format!("{error:#}")));
     built.clone().map_err(anyhow::Error::msg)?;
@@ -54,7 +54,7 @@ fn build(folder: &Path) -> anyhow::Result<()> {
     let Some(cargo) = std::env::var_os("CARGO") else { return Ok(()) };
     let mut command = Command::new(cargo);
     command.current_dir(env!("CARGO_MANIFEST_DIR"));
-    command.args(["build", "--quiet", "--locked", "--offline", "--bins", "--examples"]);
+    command.args(["build", "--quiet", "--locked", "--offline", "--lib", "--bins", "--examples"]);
     command.args(PACKAGES.iter().flat_map(|package| ["--package", package]));
     command.arg("--target-dir").arg(folder.parent().context("no target directory")?);
     if folder.ends_with("release") {

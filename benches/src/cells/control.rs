@@ -36,7 +36,7 @@ pub(super) async fn run(bench: &mut Bench) -> anyhow::Result<()> {
         let title = format!("replicated write × 64, {members} etcd members");
         let [ours, put] = bench.compare(&title, Effort::Gate, [&at_leader, &put]).await?;
         bench.report.add(name, ours.rate / put.rate, "×", target);
-        bench.show(&format!("etcd put 256 B × 64, {members} members"), put.rate, "/s");
+        bench.show(format!("etcd put 256 B × 64, {members} members"), put.rate, "/s");
     }
     let subjects = [&at_leader, &at_follower];
     let [leader, follower] = bench.compare("CreateKey × 64", Effort::Gate, subjects).await?;

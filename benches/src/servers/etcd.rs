@@ -138,5 +138,5 @@ fn free_ports(members: usize) -> anyhow::Result<Vec<[u16; 2]>> {
         .iter()
         .map(|listener| Ok(listener.local_addr()?.port()))
         .collect::<anyhow::Result<_>>()?;
-    Ok(ports.chunks_exact(2).map(|pair| [pair[0], pair[1]]).collect())
+    Ok(ports.as_chunks().0.to_vec())
 }

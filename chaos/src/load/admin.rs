@@ -33,7 +33,7 @@ pub(super) async fn work(shared: Arc<Shared>, mut random: StdRng, client: Client
         }
         let repeated =
             if matches!(outcome, Outcome::Unknown(_)) { UNKNOWN_REPEATED } else { KNOWN_REPEATED };
-        again = Some(ask).filter(|_| random.random_bool(repeated));
+        again = random.random_bool(repeated).then_some(ask);
         sleep(Duration::from_millis(random.random_range(0..PAUSE_MAX_MS))).await;
     }
 }

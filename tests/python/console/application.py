@@ -90,11 +90,12 @@ def admin_gets_from_nothing_to_a_first_call(cluster, user):
 def compile_rust(cluster, source):
     """Link against the libraries that cargo has built for the workspace."""
     libraries, program = cluster.libraries, cluster.folder / "example"
-    client = max(libraries.glob("libtwinkeep_client-*.rlib"), key=lambda path: path.stat().st_mtime)
+    client = max(libraries.glob("twinkeep-client/*/out/*.rlib"), key=lambda path: path.stat().st_mtime)
     # A library's metadata has the file name suffixes of its dependencies.
     metadata = client.with_suffix(".rmeta").read_bytes()
-    [tokio] = [one for one in libraries.glob("libtokio-*.rlib") if one.stem[-16:].encode() in metadata]
-    command = ["rustc", "-", "--edition=2024", "-Dwarnings", "-o", program, f"-Ldependency={libraries}"]
+    [tokio] = [one for one in libraries.glob("tokio/*/out/*.rlib") if one.stem[-16:].encode() in metadata]
+    command = ["rustc", "-", "--edition=2024", "-Dwarnings", "-o", program]
+    command += [f"-Ldependency={folder}" for folder in libraries.glob("*/*/out")]
     command += [f"--extern=twinkeep_client={client}", f"--extern=tokio={tokio}"]
     subprocess.run(command, input=source, text=True, cwd=REPOSITORY, check=True)
     return program

@@ -26,8 +26,8 @@ fn slow_browser_shows_outages_and_edits_in_bulk() -> anyhow::Result<()> {
 
 #[test]
 fn slow_browser_connects_signs_on_and_unseals_on_a_new_cluster() -> anyhow::Result<()> {
-    // The Rust example links against the libraries beside this test.
-    let libraries = std::env::current_exe()?.with_file_name("");
+    // The Rust example links against the libraries in `build/PACKAGE/HASH/out`, as this test does.
+    let libraries = std::env::current_exe()?.with_file_name("../../..");
     browse("new_cluster.py", &[&libraries.to_string_lossy()])
 }
 

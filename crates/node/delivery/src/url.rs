@@ -196,7 +196,7 @@ impl FromStr for BucketUrl {
                     !text.contains(|c: char| c.is_control() || "\\:|".contains(c))
                         && !text.split('/').any(|part| part == "..")
                 });
-                Self::Directory(Some(path).filter(|_| is_plain).ok_or(InvalidUrl(
+                Self::Directory(is_plain.then_some(path).ok_or(InvalidUrl(
                     "the path holds `..`, `:`, `|`, a backslash or a control character",
                 ))?)
             }

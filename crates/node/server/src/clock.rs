@@ -37,7 +37,7 @@ pub(crate) fn boot_id() -> io::Result<[u8; 16]> {
     if digits.len() != 2 * id.len() {
         return Err(io::Error::new(io::ErrorKind::InvalidData, format!("`{text}` is not a UUID")));
     }
-    for (byte, pair) in id.iter_mut().zip(digits.chunks_exact(2)) {
+    for (byte, pair) in id.iter_mut().zip(digits.as_chunks::<2>().0) {
         let digit = |digit: u8| char::from(digit).to_digit(16).unwrap_or(0) as u8;
         *byte = digit(pair[0]) << 4 | digit(pair[1]);
     }

@@ -83,7 +83,6 @@ enum Command {
 }
 
 /// Runs the command that the process's arguments name, and exits.
-#[must_use]
 pub fn main() -> ExitCode {
     // This comes first: it disables core dumps and keeps other processes of the same user from
     // reading this memory.

@@ -65,6 +65,17 @@ impl Vendor {
     }
 }
 
+/// Returns the newest build of this library. Like the running test, it is in
+/// `build/PACKAGE/HASH/out`.
+fn library() -> io::Result<PathBuf> {
+    let test = env::current_exe()?;
+    let packages = test.ancestors().nth(4).ok_or(io::ErrorKind::NotFound)?;
+    let builds = fs::read_dir(packages.join(env!("CARGO_PKG_NAME")))?.flatten();
+    let libraries = builds.map(|build| build.path().join("out/libtwinkeep_hsm_shim.so"));
+    let dated = libraries.filter_map(|path| Some((path.metadata().ok()?.modified().ok()?, path)));
+    Ok(dated.max().ok_or(io::ErrorKind::NotFound)?.1)
+}
+
 /// A test's hold on the shim of one endpoint.
 #[derive(Debug)]
 pub struct Shim {
@@ -75,8 +86,7 @@ impl Shim {
     /// Rewrites an endpoint's file, whose last table is `[environment]`, so that its next agent
     /// goes through the shim.
     pub fn insert(endpoint_file: &Path) -> io::Result<Self> {
-        // Cargo leaves the library of a dependency beside the tests.
-        let own = env::current_exe()?.with_file_name("libtwinkeep_hsm_shim.so");
+        let own = library()?;
         let rules = endpoint_file.with_extension("rules");
         let text = fs::read_to_string(endpoint_file)?;
         let target = text

@@ -155,7 +155,6 @@ impl Account {
     }
 
     /// Waits for room for a message of `len` bytes, in the order of the calls.
-    #[must_use]
     pub fn reserve(&self, len: usize) -> BoxFuture<'static, Reservation> {
         let len = u32::try_from(len.min(self.port.connection_message_bytes)).unwrap_or(u32::MAX);
         let mut pools = vec![Arc::clone(&self.message_bytes)];

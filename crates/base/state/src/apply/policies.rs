@@ -106,7 +106,7 @@ impl Apply<'_> {
             Target::Secret(name) => {
                 let secret = Secret::load(self.state, &(place.scope, name.clone()))?
                     .ok_or_else(|| SecretRefusal::Missing(name.clone()))?;
-                check(Some(secret.revision).filter(|_| origin == Some(secret.origin)))?;
+                check((origin == Some(secret.origin)).then_some(secret.revision))?;
                 self.share(place.scope, secret.policy.as_deref(), policy.as_ref(), sponsor)?;
                 let (revision, updated_ms) = (next_revision(secret.revision)?, now_ms(self.state)?);
                 Secret { policy: policy.map(Box::new), revision, updated_ms, ..secret }

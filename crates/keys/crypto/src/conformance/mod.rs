@@ -86,7 +86,7 @@ impl Subject {
     /// Two different keys of each kind for which there is a usage like this. CBC and ECB are left
     /// out: they promise neither to notice damage nor to take a context.
     fn pairs(&self, usage: KeyUsage) -> impl Iterator<Item = (&TestKey, &TestKey)> {
-        let pairs = self.keys.chunks_exact(2).map(|pair| (&pair[0], &pair[1]));
+        let pairs = self.keys.as_chunks().0.iter().map(|[one, other]| (one, other));
         pairs.filter(move |(key, _)| {
             key.template().usage == usage && !key.algorithms().contains(&Algorithm::AesEcb)
         })

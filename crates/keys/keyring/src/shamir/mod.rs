@@ -110,8 +110,8 @@ pub(crate) fn combine(points: &[Point]) -> OpenKey {
 /// Evaluates the polynomials by Horner's rule; `coefficients` are those of x, of x^2 and so on.
 fn value_at(x: u8, secret: &OpenKey, coefficients: &[u8]) -> OpenKey {
     OpenKey::build(|y| {
-        let lowest = secret.danger_expose().as_slice();
-        for power in coefficients.chunks_exact(OpenKey::LEN).rev().chain(once(lowest)) {
+        let (powers, _) = coefficients.as_chunks::<{ OpenKey::LEN }>();
+        for power in powers.iter().rev().chain(once(secret.danger_expose())) {
             for (y, coefficient) in y.iter_mut().zip(power) {
                 *y = mul(*y, x) ^ coefficient;
             }

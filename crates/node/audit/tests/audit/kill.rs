@@ -55,7 +55,7 @@ fn child_appends_until_it_is_killed() {
         let log = Arc::clone(&log);
         move || {
             let runtime = support::runtime();
-            for n in (base + writer * STRIDE).. {
+            for n in base + writer * STRIDE..u64::MAX {
                 runtime.block_on(log.append(support::call(n)).unwrap().durable()).unwrap();
                 // One write a line: whole in the pipe, or not there.
                 std::io::stdout().write_all(format!("durable {n}\n").as_bytes()).unwrap();

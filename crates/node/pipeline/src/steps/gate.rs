@@ -384,6 +384,7 @@ impl Gate {
 
     /// Authenticates the caller and checks that it has the permission in some scope, before the
     /// request is validated.
+    #[expect(clippy::result_large_err, reason = "both variants hold the audit record")]
     async fn admit(
         &self,
         operation: &'static OperationSpec,

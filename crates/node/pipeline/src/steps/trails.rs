@@ -150,7 +150,7 @@ impl Gate {
             .and_then(|holder| records.caller_in(&holder.name, record.peer.token_instance()).ok());
         // An overloaded node resolves no names.
         let permission =
-            Some(permission).filter(|_| !matches!(error, CallError::Overloaded | CallError::Busy));
+            (!matches!(error, CallError::Overloaded | CallError::Busy)).then_some(permission);
         if is_at_admission && let Some(permission) = permission {
             let asked = (caller.as_deref(), permission);
             // If the store fails, the record has only what the request names.

@@ -74,6 +74,7 @@ async fn next(mut reader: Reader) -> (Result<Option<Record>, CallError>, Reader)
 }
 
 /// Reads ahead, where blocking is allowed.
+#[expect(clippy::result_large_err, reason = "both variants return the reader")]
 async fn fill(reader: Reader) -> Result<Reader, (CallError, Reader)> {
     let wanted = usize::try_from(reader.left).unwrap_or(usize::MAX).min(TAIL_RECORDS_MAX);
     let reading = tokio::task::spawn_blocking(move || {
