@@ -37,11 +37,14 @@ pub(super) async fn keep_serving(
 }
 
 async fn lost_voters(node: &Node) -> Result<Vec<u64>, Status> {
+    // Ask the voters first: a node that they refuse must not be told to override their check.
+    let lost = node.lost_voters().await;
+    let lost = lost.map_err(|error| Status::failed_precondition(error.to_string()))?;
     if !node.is_disk_confirmed() {
         return Err(Status::failed_precondition(
             "no peer has confirmed this node's disk since it started; run `twinkeep recover \
              override` on this socket first",
         ));
     }
-    node.lost_voters().await.map_err(|error| Status::failed_precondition(error.to_string()))
+    Ok(lost)
 }
