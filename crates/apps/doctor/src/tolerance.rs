@@ -133,8 +133,8 @@ fn without_hsm(facts: &Facts, left: &[&Node]) -> BTreeSet<String> {
 
 /// Whether everything that was acknowledged is left.
 ///
-/// An acknowledged change is on disk at a majority of the voters. In sync it is in each zone
-/// besides.
+/// An acknowledged change is on disk at a majority of the voters. In sync mode it is also in each
+/// zone that keeps up, because writes wait only briefly for the others.
 fn is_durable(facts: &Facts, is_lost: &impl Fn(&Node) -> bool) -> bool {
     let lost_votes = facts.voters().filter(|node| is_lost(node)).count();
     if lost_votes < facts.majority() {
@@ -147,7 +147,7 @@ fn is_durable(facts: &Facts, is_lost: &impl Fn(&Node) -> bool) -> bool {
     let is_whole =
         |zone: &&str| !facts.nodes.iter().any(|node| node.zone == **zone && is_lost(node));
     match &facts.mode {
-        Mode::Sync => zones.iter().any(is_whole),
+        Mode::Sync => zones.iter().filter(|zone| keeps_up(facts, zone)).any(is_whole),
         Mode::Unknown => false,
         Mode::Degraded(missing) | Mode::Recovering(missing) => {
             // If the other zone is down too, writes continue without it before the mode says so.
@@ -155,6 +155,18 @@ fn is_durable(facts: &Facts, is_lost: &impl Fn(&Node) -> bool) -> bool {
             zones.iter().filter(|zone| **zone != missing).filter(is_up).any(is_whole)
         }
     }
+}
+
+/// Whether a zone has the leader, or a data voter that stores the leader's entries without delay.
+fn keeps_up(facts: &Facts, zone: &str) -> bool {
+    let (survey, Some(leader)) = (&facts.survey, facts.leader) else { return false };
+    let follows = |id: u64| {
+        !survey.disks.contains_key(&id)
+            && !survey.lagging.contains(&id)
+            && !survey.links.iter().any(|link| link.touches(id) && link.touches(leader))
+    };
+    let mut voters = facts.voters().filter(|node| node.zone == zone && !node.is_witness);
+    voters.any(|node| node.id == leader || (node.votes() && follows(node.id)))
 }
 
 /// Writes the sentence.

@@ -656,6 +656,29 @@ fn single_zone_writes_may_be_lost_with_that_zone_and_the_witness() {
     assert!(lost(&tolerances, "zone b and the witness").durable, "zone a is whole");
 }
 
+#[test]
+fn zone_that_does_not_keep_up_guarantees_nothing_in_sync_mode() {
+    use twinkeep_core::health::{BrokenLink, Disk, LinkFault};
+    let faults: [fn(&mut Facts, u64); 4] = [
+        |facts, node| facts.survey.disks.extend([(node, Disk::Slow)]),
+        |facts, node| facts.survey.lagging.extend([node]),
+        |facts, from| {
+            let link = BrokenLink { from, to: 1, is_mutual: true, fault: LinkFault::Unstable };
+            facts.survey.links.push(link);
+        },
+        |facts, node| make_unreachable(of(facts, node)),
+    ];
+    for fault in faults {
+        let mut facts = healthy();
+        fault(&mut facts, 3);
+        assert!(lost(&tolerances(&facts), "zone a and the witness").durable, "node 4 keeps up");
+        fault(&mut facts, 4);
+        let tolerances = tolerances(&facts);
+        assert!(!lost(&tolerances, "zone a and the witness").durable);
+        assert!(lost(&tolerances, "zone b and the witness").durable, "zone a has the leader");
+    }
+}
+
 /// Zone a came back after b had gone on without it, and said that b and the witness had nothing of
 /// their own.
 #[test]
