@@ -30,17 +30,32 @@ pub(crate) struct Handover {
 impl Handover {
     /// Runs until Raft stops.
     pub(crate) async fn run(self) {
-        while until_raft_leads(&self.raft).await {
-            self.transfer_leadership().await;
+        let mut predecessor = None;
+        while self.until_leader(&mut predecessor).await {
+            self.transfer_leadership(predecessor).await;
+        }
+    }
+
+    /// Notes each data node that leads, until the witness does; `false` if Raft stops first.
+    async fn until_leader(&self, predecessor: &mut Option<u64>) -> bool {
+        let mut server = self.raft.server_metrics();
+        loop {
+            let leader = server.borrow_and_update().current_leader;
+            *predecessor = leader.filter(|node| self.roster.is_data(*node)).or(*predecessor);
+            tokio::select! {
+                biased;
+                leads = until_raft_leads(&self.raft) => return leads,
+                changed = server.changed() => if changed.is_err() { return false },
+            }
         }
     }
 
     /// Brings a data node up to date and transfers leadership to it.
-    async fn transfer_leadership(&self) {
+    async fn transfer_leadership(&self, predecessor: Option<u64>) {
         let mut metrics = self.raft.metrics();
         let elected = Instant::now();
         while raft_leads(&self.raft) {
-            if let Some(successor) = self.successor(elected.elapsed()) {
+            if let Some(successor) = self.successor(predecessor, elected.elapsed()) {
                 tracing::info!(successor, "the witness is transferring leadership");
                 if self.raft.trigger().transfer_leader(successor).await.is_err() {
                     return;
@@ -60,12 +75,13 @@ impl Handover {
     }
 
     /// Returns the data node to transfer leadership to, after leading for `led_for`.
-    fn successor(&self, led_for: Duration) -> Option<u64> {
+    fn successor(&self, predecessor: Option<u64>, led_for: Duration) -> Option<u64> {
         let (records, peer_infos) = (self.roster.records(), self.links.peer_infos());
-        // A node that resigned is chosen only after the others have had their chance.
+        // A node that resigned or was just deposed is chosen only after the others have had their
+        // chance. It has the whole log first, but its fault may persist.
         let is_passed_over = |node| {
-            led_for < self.timing.failover
-                && peer_infos.get(&node).is_some_and(|info| info.is_on_probation)
+            let has_resigned = peer_infos.get(&node).is_some_and(|info| info.is_on_probation);
+            led_for < self.timing.failover && (has_resigned || predecessor == Some(node))
         };
         observe(&self.raft, |metrics| {
             let (matched, heard) = (metrics.replication.as_ref()?, metrics.heartbeat.as_ref()?);
