@@ -4,6 +4,9 @@
 //! tell each other the last such index, the *watermark*, in messages that they send anyway. It
 //! covers only committed entries, so it stays true under later leaders. A node that forgets it only
 //! refuses new versions for longer.
+//!
+//! A watermark names an index, not the entry's contents. A witness that leads can send a node an
+//! entry under an earlier leader's id, and a watermark for that index then covers it.
 
 use crate::types::{LeaderId, LogId};
 
@@ -11,7 +14,7 @@ use crate::types::{LeaderId, LogId};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Watermark {
     /// The leader that wrote the sender's last applied entry. Two nodes with an entry of the same
-    /// leader have the same log up to the earlier of those entries.
+    /// leader have the same log up to the earlier of those entries, unless an id was forged.
     pub leader: LeaderId,
     /// The last released entry.
     pub index: u64,
@@ -57,7 +60,8 @@ impl Usable {
         }
     }
 
-    /// Records a data node's watermark. It counts only for entries that the sender has too.
+    /// Records a data node's watermark. It counts only while both nodes' last applied entries are
+    /// from the same leader.
     pub fn announce(&mut self, watermark: Watermark) {
         self.announced = self.announced.max(Some(watermark));
         if let Some(applied) = self.applied.filter(|id| id.leader_id == watermark.leader) {
