@@ -138,6 +138,14 @@ pub trait Read {
     /// [`Fault`] when the store fails or the row is damaged.
     fn get(&self, table: Table, key: &[u8]) -> Result<Option<Vec<u8>>, Fault>;
 
+    /// Returns the value under each key. A store may read keys in ascending order faster.
+    ///
+    /// # Errors
+    /// [`Fault`] when the store fails or a row is damaged.
+    fn get_each(&self, table: Table, keys: &[Vec<u8>]) -> Result<Vec<Option<Vec<u8>>>, Fault> {
+        keys.iter().map(|key| self.get(table, key)).collect()
+    }
+
     /// Returns up to `limit` rows with keys at or after `from` that start with `prefix`, in byte
     /// order.
     ///

@@ -76,6 +76,19 @@ pub trait Record: Sized + minicbor::Encode<()> + for<'b> minicbor::Decode<'b, ()
         row.map(|bytes| decode(Self::TABLE, &bytes)).transpose()
     }
 
+    /// Reads the record of each id, which is fastest if the ids ascend.
+    ///
+    /// # Errors
+    /// [`Fault`] when the store fails or a row is no record of this kind.
+    fn load_each(state: &(impl Read + ?Sized), ids: &[Self::Id]) -> Result<Vec<Option<Self>>, Fault>
+    where
+        Self::Id: Sized,
+    {
+        let rows: Vec<_> = ids.iter().map(Self::row).collect();
+        let values = state.get_each(Self::TABLE, &rows)?.into_iter();
+        values.map(|value| value.map(|bytes| decode(Self::TABLE, &bytes)).transpose()).collect()
+    }
+
     /// Writes the record into the running transaction.
     fn store(&self, state: &mut (impl Write + ?Sized)) {
         state.put(Self::TABLE, &self.own_row(), to_bytes(self));

@@ -25,6 +25,10 @@ impl Read for Latest {
         self.store.get(table, key)
     }
 
+    fn get_each(&self, table: Table, keys: &[Vec<u8>]) -> Result<Vec<Option<Vec<u8>>>, Fault> {
+        View::of(&self.store).get_each(table, keys)
+    }
+
     fn scan(&self, table: Table, prefix: &[u8], from: &[u8], limit: usize) -> Result<Rows, Fault> {
         View::of(&self.store).scan(table, prefix, from, limit)
     }

@@ -228,12 +228,13 @@ fn write() -> impl Strategy<Value = (Vec<u8>, Option<Vec<u8>>)> {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
 
-    /// Scans match a model map, both inside a transaction and after its commit.
+    /// Scans and batches of lookups match a model map, both inside a transaction and after its commit.
     #[test]
     fn scans_read_like_a_map(
         stored in prop::collection::vec(write(), 0..12),
         written in prop::collection::vec(write(), 0..12),
         scans in prop::collection::vec((key(), key(), 0usize..6), 8),
+        mut keys in prop::collection::vec(key(), 0..6),
     ) {
         let home = tempfile::tempdir().unwrap();
         let state = open(&home).unwrap();
@@ -262,6 +263,15 @@ proptest! {
                     state.view(|view| view.scan(Table::Keys, prefix, from, *limit)).unwrap();
                 prop_assert_eq!(found, scan_model(&model, prefix, from, *limit));
             }
+            // In any order, then ascending, and then exactly the stored keys.
+            for _ in 0..2 {
+                let expected: Vec<_> = keys.iter().map(|key| model.get(key).cloned()).collect();
+                prop_assert_eq!(state.latest().get_each(Table::Keys, &keys).unwrap(), expected);
+                keys.sort();
+            }
+            let (all, expected): (Vec<_>, Vec<_>) =
+                model.iter().map(|(key, value)| (key.clone(), Some(value.clone()))).unzip();
+            prop_assert_eq!(state.latest().get_each(Table::Keys, &all).unwrap(), expected);
         }
     }
 }

@@ -5,6 +5,9 @@ use twinkeep_core::state::{Fault, Read, Rows, Table};
 use super::{Applied, Store, applied, read_fault};
 use crate::engine;
 
+/// Rows that [`View::get_each`] steps through for each key, before it looks the other keys up.
+const STEPS_PER_KEY: usize = 2;
+
 /// The state as it was when the view was taken.
 pub struct View<'a> {
     store: &'a Store,
@@ -29,6 +32,26 @@ impl Read for View<'_> {
     fn get(&self, table: Table, key: &[u8]) -> Result<Option<Vec<u8>>, Fault> {
         let found = self.snapshot.get(table.name(), key).map_err(read_fault)?;
         found.map(|framed| self.store.unframe(table, key, framed)).transpose()
+    }
+
+    /// A lookup gets slower as the table grows, and a step to the next row does not.
+    fn get_each(&self, table: Table, keys: &[Vec<u8>]) -> Result<Vec<Option<Vec<u8>>>, Fault> {
+        let (Some(first), Some(last)) = (keys.iter().min(), keys.iter().max()) else {
+            return Ok(Vec::new());
+        };
+        let end = [last.as_slice(), &[0]].concat();
+        let rows = self.snapshot.scan(table.name(), first, Some(&end));
+        let mut rows = rows.take(STEPS_PER_KEY * keys.len()).peekable();
+        let value = |key: &Vec<u8>| {
+            while let Some(row) = rows.next_if(|row| !matches!(row, Ok((at, _)) if **at > **key)) {
+                let (at, framed) = row.map_err(read_fault)?;
+                if *at == **key {
+                    return self.store.unframe(table, key, framed.into_vec()).map(Some);
+                }
+            }
+            self.get(table, key)
+        };
+        keys.iter().map(value).collect()
     }
 
     fn scan(&self, table: Table, prefix: &[u8], from: &[u8], limit: usize) -> Result<Rows, Fault> {
