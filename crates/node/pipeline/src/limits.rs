@@ -93,6 +93,8 @@ pub const SCAN_TIME_PER_READ: Duration = Duration::from_micros(250);
 pub const SCAN_DELAY_MAX: Duration = Duration::from_secs(2);
 /// Most scans of one caller and RPC that run on a node at a time; further ones wait.
 pub const CALLER_SCANS_MAX: usize = 4;
+/// The same for all callers of one tenant.
+pub const TENANT_SCANS_MAX: usize = 2 * CALLER_SCANS_MAX;
 /// The age at which an unfinished write is overdue.
 pub const WRITE_OVERDUE_AFTER: Duration = Duration::from_secs(1);
 /// With this many overdue writes of an instance, a node refuses its further writes.
@@ -107,7 +109,7 @@ pub const PAGE_SIZE_MAX: usize = 1000;
 pub const PAGE_ROWS_MAX: usize = 2000;
 /// A page of secrets or policies ends once it has this many bytes.
 pub const PAGE_BYTES_MAX: usize = 1 << 20;
-/// Memory for the sort orders of lists. The order that was used last may exceed it.
+/// Memory for the sort orders of lists. The largest order does not count.
 pub const ORDERS_BYTES_MAX: usize = 128 << 20;
 /// Most nodes promoted in one call.
 pub const PROMOTE_NODES_MAX: usize = 16;

@@ -24,8 +24,20 @@ impl Call {
         Self { deadline, caller: 0 }
     }
 
-    /// Says whose call it is. Callers share slow workers evenly; calls that nobody is named for
-    /// share as one caller.
+    /// Combines the hashes of a tenant and of one of its callers, for [`Self::of`].
+    #[must_use]
+    pub const fn share(tenant: u64, caller: u64) -> u64 {
+        tenant << u32::BITS | caller >> u32::BITS
+    }
+
+    /// Returns the tenant's part of [`Self::caller`].
+    #[must_use]
+    pub const fn tenant(self) -> u64 {
+        self.caller >> u32::BITS
+    }
+
+    /// Says whose call it is. Tenants share slow workers evenly, and so do the callers of a tenant.
+    /// Calls that name nobody share as one caller.
     #[must_use]
     pub const fn of(self, caller: u64) -> Self {
         Self { caller, ..self }

@@ -45,6 +45,11 @@ impl<J> FairQueue<J> {
         self.waiting
     }
 
+    /// Tells whether no job waits or runs.
+    pub fn is_idle(&self) -> bool {
+        self.waiting == 0 && self.callers.values().all(|line| line.running == 0)
+    }
+
     /// Returns how many jobs of a caller wait.
     pub fn waiting_of(&self, caller: u64) -> usize {
         self.callers.get(&caller).map_or(0, |line| line.jobs.len())

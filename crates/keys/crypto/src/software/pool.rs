@@ -3,15 +3,16 @@
 //! An RSA-4096 signature takes milliseconds, and RSA key generation up to seconds. On an I/O thread
 //! they would block every other call, so they run on worker threads, one per core. Workers have a
 //! lower priority than I/O threads ([`NICENESS`], [`time_slice`]) and yield between operations, but
-//! are never starved. Callers share them by time ([`FairQueue`]), so one caller's flood delays
-//! another's single signature by at most the running job. A job whose deadline has passed, or whose
-//! caller has gone, is never started. A job that would spend most of its time queued is refused
-//! at once, so that its caller can go to another node.
+//! are never starved. Tenants share them by time ([`FairQueue`]), and so do a tenant's callers, so
+//! one caller's flood delays another's single signature by at most the running job. A job whose
+//! deadline has passed, or whose caller has gone, is never started. A job that would spend most of
+//! its time queued is refused at once, so that its caller can go to another node.
 
+use std::collections::HashMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::{Arc, OnceLock};
 use std::thread;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use parking_lot::{Condvar, Mutex};
 use tokio::sync::oneshot;
@@ -26,6 +27,8 @@ use crate::backend::{Call, Error, Failure, Unavailable};
 const WAITING_MAX: usize = 1024;
 /// Most operations of one caller that wait: nobody fills the queue alone.
 const WAITING_OF_ONE_MAX: usize = WAITING_MAX / 2;
+/// The same for a tenant, which can add any number of callers.
+const WAITING_OF_TENANT_MAX: usize = WAITING_MAX * 3 / 4;
 /// How far workers stand back behind threads that poll sockets, which have 0: a thread of niceness
 /// 15 gets a thirtieth of a core that another keeps busy (sched(7)), and what is left idle. What
 /// other values do is measured in docs/internals/benchmarks.md.
@@ -47,9 +50,29 @@ struct Shared {
 
 #[derive(Default)]
 struct Queue {
-    /// Each with the time at which it was queued.
-    jobs: FairQueue<(Instant, Job)>,
+    /// One turn of its tenant for each job.
+    turns: FairQueue<()>,
+    /// The jobs of each tenant's callers, with the times at which they were queued.
+    jobs: HashMap<u64, FairQueue<(Instant, Job)>>,
     closed: bool,
+}
+
+impl Queue {
+    /// Takes the next job, with its tenant and caller.
+    fn pop(&mut self) -> Option<(u64, u64, Job)> {
+        let (tenant, ()) = self.turns.pop()?;
+        let (caller, (_, job)) = self.jobs.get_mut(&tenant)?.pop()?;
+        Some((tenant, caller, job))
+    }
+
+    fn done(&mut self, tenant: u64, caller: u64, took: Duration) {
+        self.turns.done(tenant, took);
+        let Some(jobs) = self.jobs.get_mut(&tenant) else { return };
+        jobs.done(caller, took);
+        if jobs.is_idle() {
+            self.jobs.remove(&tenant);
+        }
+    }
 }
 
 /// One operation, ready to run; does nothing when nobody wants its result.
@@ -99,17 +122,22 @@ impl Pool {
 
     fn enqueue(&self, call: Call, job: Job) -> Result<(), Error> {
         let mut queue = self.shared.queue.lock();
-        let (waiting, own) = (queue.jobs.waiting(), queue.jobs.waiting_of(call.caller()));
+        let (tenant, caller, waiting) = (call.tenant(), call.caller(), queue.turns.waiting());
+        let jobs = queue.jobs.get(&tenant);
+        let is_full = waiting >= WAITING_MAX
+            || queue.turns.waiting_of(tenant) >= WAITING_OF_TENANT_MAX
+            || jobs.is_some_and(|jobs| jobs.waiting_of(caller) >= WAITING_OF_ONE_MAX);
         // The wait of the caller's oldest job estimates that of the new one.
         let now = Instant::now();
         let time_left = call.deadline().saturating_duration_since(now);
         // A call that is already late fails with its own error.
-        let oldest = queue.jobs.oldest_of(call.caller()).filter(|_| !time_left.is_zero());
+        let oldest = jobs.and_then(|jobs| jobs.oldest_of(caller)).filter(|_| !time_left.is_zero());
         let is_late = oldest.is_some_and(|(queued, _)| now - *queued > time_left / 2);
-        if waiting >= WAITING_MAX || own >= WAITING_OF_ONE_MAX || is_late {
+        if is_full || is_late {
             return Err(Error::Unavailable(Unavailable::Busy { waiting }));
         }
-        queue.jobs.push(call.caller(), (now, job));
+        queue.turns.push(tenant, ());
+        queue.jobs.entry(tenant).or_default().push(caller, (now, job));
         drop(queue);
         self.started.get_or_init(|| self.start());
         self.shared.work.notify_one();
@@ -133,25 +161,25 @@ impl Shared {
     /// Works until the pool is gone.
     fn run(&self, niceness: i32) {
         lower_priority(niceness);
-        while let Some((caller, job)) = self.next() {
+        while let Some((tenant, caller, job)) = self.next() {
             let began = Instant::now();
             // A panic is the failure of that call alone: its sender is dropped.
             let _ = catch_unwind(AssertUnwindSafe(job));
-            self.queue.lock().jobs.done(caller, began.elapsed());
+            self.queue.lock().done(tenant, caller, began.elapsed());
             // A thread that polls and was put off for this one is let on now, and not at the
             // kernel's next tick, which comes up to four milliseconds later.
             thread::yield_now();
         }
     }
 
-    fn next(&self) -> Option<(u64, Job)> {
+    fn next(&self) -> Option<(u64, u64, Job)> {
         let mut queue = self.queue.lock();
         loop {
             if queue.closed {
                 return None;
             }
-            if let Some((caller, (_, job))) = queue.jobs.pop() {
-                return Some((caller, job));
+            if let Some(next) = queue.pop() {
+                return Some(next);
             }
             self.work.wait(&mut queue);
         }
@@ -174,7 +202,7 @@ impl Drop for Pool {
     fn drop(&mut self) {
         let mut queue = self.shared.queue.lock();
         queue.closed = true;
-        let left = queue.jobs.drain();
+        let left = std::mem::take(&mut queue.jobs);
         drop(queue);
         self.shared.work.notify_all();
         drop(left);
@@ -184,7 +212,6 @@ impl Drop for Pool {
 #[cfg(test)]
 mod tests {
     use std::sync::mpsc;
-    use std::time::Duration;
 
     use super::*;
 
@@ -198,7 +225,7 @@ mod tests {
 
     impl Pool {
         fn waiting(&self) -> usize {
-            self.shared.queue.lock().jobs.waiting()
+            self.shared.queue.lock().turns.waiting()
         }
     }
 
@@ -251,21 +278,34 @@ mod tests {
     #[tokio::test]
     async fn full_queue_is_busy_and_nobody_fills_it_alone() {
         let pool = Pool::with_workers(0);
-        let calls = futures::stream::FuturesUnordered::new();
-        for caller in 1..=2 {
-            for _ in 0..WAITING_OF_ONE_MAX {
-                let mut call = Box::pin(pool.run(later().of(caller), || Ok(())));
-                assert!(futures::poll!(&mut call).is_pending());
-                calls.push(call);
-            }
-            let refused = pool.run(later().of(caller), || Ok(())).await;
-            assert!(matches!(refused, Err(Error::Unavailable(Unavailable::Busy { .. }))));
-        }
-        let refused = pool.run(later().of(3), || Ok(())).await;
+        let accepted = |tenant, caller: u64| {
+            let call = later().of(Call::share(tenant, caller << u32::BITS));
+            (0..WAITING_MAX).filter(|_| pool.enqueue(call, Box::new(|| ())).is_ok()).count()
+        };
+        assert_eq!([1, 2, 3].map(|caller| accepted(1, caller)), [512, 256, 0]);
+        assert_eq!(accepted(2, 1), 256);
+        let refused = pool.run(later().of(Call::share(3, 0)), || Ok(())).await;
         assert!(matches!(
             refused,
             Err(Error::Unavailable(Unavailable::Busy { waiting: WAITING_MAX }))
         ));
+    }
+
+    #[test]
+    fn tenant_gets_no_more_time_for_having_more_callers() {
+        let pool = Pool::with_workers(0);
+        for (tenant, caller) in (0..100_u64).flat_map(|caller| [(1, caller), (2, 0)]) {
+            let call = later().of(Call::share(tenant, caller << u32::BITS));
+            pool.enqueue(call, Box::new(|| ())).unwrap();
+        }
+        let mut queue = pool.shared.queue.lock();
+        let mut served = [0; 3];
+        for _ in 0..100 {
+            let (tenant, caller, _) = queue.pop().unwrap();
+            queue.done(tenant, caller, Duration::from_millis(1));
+            served[tenant as usize] += 1;
+        }
+        assert_eq!(served, [0, 50, 50]);
     }
 
     #[tokio::test]

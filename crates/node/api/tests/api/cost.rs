@@ -14,7 +14,9 @@ use tokio::time::sleep;
 use twinkeep_core::access::Role;
 use twinkeep_core::id::{KeyId, KeyVersionNumber};
 use twinkeep_core::record::{KeyRecord, KeyVersionRecord, Record as _};
-use twinkeep_pipeline::limits::{CALLER_SCANS_MAX, OVERDUE_WRITES_MAX, WRITE_OVERDUE_AFTER};
+use twinkeep_pipeline::limits::{
+    CALLER_SCANS_MAX, OVERDUE_WRITES_MAX, TENANT_SCANS_MAX, WRITE_OVERDUE_AFTER,
+};
 use twinkeep_pipeline::ports::ScanThreads;
 use twinkeep_proto::v1;
 
@@ -143,6 +145,40 @@ async fn keys_are_used_while_lists_wait_and_a_list_that_cannot_start_names_its_l
     };
     tokio::join!(lists, running, meanwhile);
     list().await;
+}
+
+#[tokio::test]
+async fn tenant_builds_no_more_pages_for_having_more_callers() {
+    let clients = Clients::start(free_thread()).await;
+    let node = &clients.site.node;
+    let callers = Vec::from_iter((0..TENANT_SCANS_MAX).map(|number| format!("app-{number}")));
+    for caller in &callers {
+        let grants = [json!({"role": "ROLE_KEY_ADMIN", "instanceId": "main"})];
+        node.ok("admin", "GrantRoles", json!({"caller": caller, "grants": grants})).await;
+    }
+    let (release, held) = mpsc::channel::<()>();
+    node.control.before_scan(move || held.recv().unwrap_or_default());
+    let list = |caller| node.ok(caller, "ListKeys", json!({}));
+    let mut running = Box::pin(join_all(callers.iter().map(|caller| list(caller.as_str()))));
+    assert!(futures::poll!(&mut running).is_pending());
+
+    let refused = node.call_within(Duration::from_millis(50), "cy", "ListKeys", json!({})).await;
+    assert_eq!(refused["reason"], "THROTTLED", "{refused}");
+    drop(release);
+    tokio::join!(running, list("eve"));
+}
+
+#[tokio::test]
+async fn page_of_keys_with_long_tags_ends_at_the_byte_limit() {
+    let clients = Clients::start(None).await;
+    let node = &clients.site.node;
+    let tag = |number| json!({"key": format!("{number:0128}"), "value": "v".repeat(256)});
+    let tags = Vec::from_iter((0..40).map(tag));
+    node.ok("bob", "TagKey", json!({"keyId": clients.key.to_string(), "tags": tags})).await;
+    copy(node, (clients.key, "z"), 1..COPIES);
+    let page = node.ok("bob", "ListKeys", json!({"pageSize": 1000})).await;
+    assert_eq!(page["keys"].as_array().unwrap().len(), 68);
+    assert_ne!(page["nextPageToken"], "");
 }
 
 #[tokio::test]

@@ -279,7 +279,8 @@ pub enum CallError {
     /// The call's deadline passed while it waited for its caller's other scans.
     #[error(
         "the call waited until its deadline, because this node runs at most {CALLER_SCANS_MAX} \
-         such lists of a caller at a time; send fewer in parallel, or have a cluster admin run \
+         such lists of a caller at a time, and twice as many of a tenant; send fewer in parallel, \
+         or have a cluster admin run \
          `twinkeep cluster rate-limits --caller-reads RATE --instance-reads RATE`"
     )]
     TooManyScans,

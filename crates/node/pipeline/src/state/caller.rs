@@ -3,7 +3,7 @@
 mod credentials;
 
 use std::collections::BTreeMap;
-use std::hash::BuildHasher as _;
+use std::hash::{BuildHasher as _, Hash};
 use std::net::IpAddr;
 use std::sync::OnceLock;
 
@@ -14,8 +14,10 @@ use twinkeep_core::name::CallerName;
 use twinkeep_core::policy::{CallerPolicy, Class, Decision, Effect, Matched, Request, Subject};
 use twinkeep_core::record::{Binding, Defaults, KeyRecord, Record as _};
 use twinkeep_core::state::{Fault, Read};
+use twinkeep_crypto::Call;
 
 use self::credentials::Credentials;
+use super::tenant::Tenant;
 
 /// A caller with its roles and policies.
 #[derive(Debug)]
@@ -24,7 +26,7 @@ pub struct Caller {
     pub name: CallerName,
     /// What its roles and policies allow.
     pub rights: Rights,
-    /// Identifies the caller for fair sharing of workers. Two callers may have the same value.
+    /// Identifies the caller and its tenant for fair sharing of workers; see [`Call::share`].
     pub share: u64,
     /// Its stored roles.
     pub binding: Binding,
@@ -106,6 +108,10 @@ pub(crate) fn account(name: &CallerName, only: Option<InstanceId>) -> CallerName
         .expect("it has at most 53 valid characters")
 }
 
+fn share(tenant: Tenant, caller: &impl Hash) -> u64 {
+    Call::share(tenant.number(), FixedState::default().hash_one(caller))
+}
+
 impl Caller {
     /// Derives a caller's rights from its binding.
     pub fn of(binding: Binding) -> Self {
@@ -124,7 +130,7 @@ impl Caller {
         Self {
             name: binding.caller.clone(),
             rights: Rights::of(&binding.grants),
-            share: FixedState::default().hash_one(binding.caller.as_str()),
+            share: share(Tenant::of_caller(&binding), &binding.caller),
             by_policy: allowed_by(policies()).union(implied),
             cluster_wide,
             instances: OnceLock::new(),
@@ -156,7 +162,7 @@ impl Caller {
         }
         attached.shared.extend(whole.attached.shared.get_key_value(&instance));
         attached.defaults = Defaults { instances: vec![instance], pinned: true };
-        Ok(Self { share: FixedState::default().hash_one(instance), ..Self::of(binding) })
+        Ok(Self { share: share(Tenant::of(instance), &instance), ..Self::of(binding) })
     }
 
     /// Tells whether a role or policy may allow the action on some resource.

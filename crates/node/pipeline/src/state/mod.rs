@@ -18,7 +18,7 @@ pub mod peers;
 pub(crate) mod quota;
 pub(crate) mod rate_limiter;
 pub mod records;
-mod scans;
+pub(crate) mod scans;
 pub mod signing_keys;
 pub(crate) mod tenant;
 pub(crate) mod usage;

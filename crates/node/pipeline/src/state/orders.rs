@@ -6,7 +6,7 @@
 //! follows their [journal](JournalEntry) and is read again only if it has missed an entry. By
 //! creation time, a changed group of keys reads its ids, and only the records of new keys.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, HashMap};
 use std::ops::Bound::{self, Excluded, Included, Unbounded};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
@@ -118,7 +118,7 @@ impl Listed for KeyRecord {
     ) -> Result<Vec<Self>, Fault> {
         let after = after.and_then(|id| id.parse().ok());
         let ids = key_ids(view, instance, group, after, with_destroyed)?;
-        ids.iter().filter_map(|id| Self::load(view, id).transpose()).collect()
+        Ok(Self::load_each(view, &ids)?.into_iter().flatten().collect())
     }
 
     fn fixed_ids(
@@ -386,21 +386,28 @@ impl Orders {
         Ok(order)
     }
 
-    /// Returns an order, and drops others until the rest fit [`ORDERS_BYTES_MAX`].
+    /// Returns an order, and drops others until all but the largest fit [`ORDERS_BYTES_MAX`]. The
+    /// instance that holds the most loses its least recently used order.
     fn used(&self, id: OrderId) -> SharedOrder {
         let size = |(_, bytes): &SharedOrder| 256 * size_of::<Group>() + bytes.load(Relaxed);
         // Freed after the lock is released.
         let mut dropped = Vec::new();
         let mut all = self.all.lock();
         let order = all.shift_remove(&id).unwrap_or_default();
-        let mut total = size(&order) + all.values().map(size).sum::<usize>();
-        while total > ORDERS_BYTES_MAX
-            && let Some((_, oldest)) = all.shift_remove_index(0)
-        {
-            total = total.saturating_sub(size(&oldest));
-            dropped.push(oldest);
-        }
         all.insert(id, order.clone());
+        let largest = all.iter().max_by_key(|(_, order)| size(order)).map(|(id, _)| *id);
+        let mut held = HashMap::<InstanceId, usize>::new();
+        for (id, order) in all.iter().filter(|(id, _)| Some(**id) != largest) {
+            *held.entry(id.1).or_default() += size(order);
+        }
+        let may_go = |other: &&OrderId| Some(**other) != largest && **other != id;
+        while held.values().sum::<usize>() > ORDERS_BYTES_MAX
+            && let Some(&evicted) = all.keys().rev().filter(may_go).max_by_key(|at| held[&at.1])
+            && let Some(order) = all.shift_remove(&evicted)
+        {
+            held.entry(evicted.1).and_modify(|bytes| *bytes = bytes.saturating_sub(size(&order)));
+            dropped.push(order);
+        }
         order
     }
 }
@@ -417,13 +424,27 @@ mod tests {
         assert_eq!((gone.concat(), added.concat()), ("bg".to_owned(), "ad".to_owned()));
     }
 
-    #[test]
-    fn least_recently_used_order_is_dropped_over_the_limit() {
-        let orders = Orders::default();
-        let bytes = |n| orders.used(("key/", InstanceId::from_bytes([n; 16]), Sort::Name, false)).1;
-        for n in [1, 2, 1, 3] {
-            bytes(n).store(ORDERS_BYTES_MAX / 3, Relaxed);
+    /// Uses an order of each instance and sort in turn, and gives it a size in tenths of the limit.
+    /// Returns the tenths of those that are left.
+    fn left_after(uses: &[(u8, Sort, usize)]) -> Vec<usize> {
+        let (orders, tenth) = (Orders::default(), ORDERS_BYTES_MAX / 10);
+        for &(instance, sort, tenths) in uses {
+            let id = ("key/", InstanceId::from_bytes([instance; 16]), sort, false);
+            orders.used(id).1.store(tenths * tenth, Relaxed);
+            orders.used(id);
         }
-        assert_eq!([3, 1, 2].map(|n| bytes(n).load(Relaxed) > 0), [true, true, false]);
+        orders.all.lock().values().map(|(_, bytes)| bytes.load(Relaxed) / tenth).collect()
+    }
+
+    #[test]
+    fn order_over_the_limit_survives_the_lists_of_other_instances() {
+        assert_eq!(left_after(&[(1, Sort::Created, 11), (2, Sort::Name, 1)]), [11, 1]);
+    }
+
+    #[test]
+    fn instance_that_holds_the_most_loses_its_oldest_order() {
+        use Sort::{Created, Name};
+        let uses = [(1, Name, 1), (2, Name, 9), (3, Name, 3), (3, Created, 4), (4, Name, 2)];
+        assert_eq!(left_after(&uses), [1, 9, 4, 2]);
     }
 }

@@ -10,16 +10,23 @@ use twinkeep_core::name::CallerName;
 
 use super::rate_limiter::Usage;
 use super::tenant::Tenant;
-use crate::limits::CALLER_SCANS_MAX;
+use crate::limits::{CALLER_SCANS_MAX, TENANT_SCANS_MAX};
 use crate::metrics::{SCAN_SLICE_SECONDS, SCAN_WAIT_SECONDS};
 use crate::ports::ScanThreads;
 
 /// Queues that are remembered before the unused ones are forgotten.
 const QUEUES_KEPT: usize = 4096;
 
-/// A caller and the index of an RPC, so that a flood of ListKeys under an admin's name does not
-/// delay that admin's ListCredentials.
-type ScanQueue = (CallerName, usize);
+/// Whose scans of one RPC wait in a queue.
+#[derive(Clone, PartialEq, Eq, Hash)]
+pub(crate) enum Scanner {
+    Caller(CallerName),
+    Tenant(Tenant),
+}
+
+/// Each RPC, by its index, has its own queues, so that a flood of ListKeys under an admin's name
+/// does not delay that admin's ListCredentials.
+type ScanQueue = (Scanner, usize);
 
 pub(crate) struct Scans {
     pub threads: Option<Arc<ScanThreads>>,
@@ -42,7 +49,7 @@ impl Scans {
         }
     }
 
-    /// Returns the permits of a queue. They limit the pages that a caller holds in memory.
+    /// Returns the permits of a queue. They limit the pages that are being built.
     pub(crate) fn permits(&self, queue: ScanQueue) -> Arc<Semaphore> {
         let mut all = self.permits.lock();
         if let Some(permits) = all.get(&queue).and_then(Weak::upgrade) {
@@ -51,7 +58,10 @@ impl Scans {
         if all.len() >= QUEUES_KEPT {
             all.retain(|_, permits| permits.strong_count() > 0);
         }
-        let permits = Arc::new(Semaphore::new(CALLER_SCANS_MAX));
+        let permits = Arc::new(Semaphore::new(match queue.0 {
+            Scanner::Caller(_) => CALLER_SCANS_MAX,
+            Scanner::Tenant(_) => TENANT_SCANS_MAX,
+        }));
         all.insert(queue, Arc::downgrade(&permits));
         permits
     }

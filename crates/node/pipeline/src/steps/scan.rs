@@ -1,9 +1,9 @@
 //! Scans: lists, searches and reports, whose cost grows with the state (ADR 125).
 //!
 //! A scan is admitted on its caller thread like any call. It then waits for one of its caller's
-//! permits and for the rate that earlier scans have used, and its whole request moves to the
-//! [scan threads](ScanThreads). The handler, the audit record and the front end's conversion of the
-//! response run there, and their processor time is charged.
+//! permits, for the rate that earlier scans have used, and for one of its tenant's permits. Its
+//! whole request moves to the [scan threads](ScanThreads). The handler, the audit record and the
+//! front end's conversion of the response run there, and their processor time is charged.
 //!
 //! A node without scan threads, as in a simulation, runs scans in place and charges nothing.
 
@@ -27,6 +27,7 @@ use crate::error::CallError;
 use crate::limits::SCAN_TIME_PER_READ;
 use crate::ports::ScanThreads;
 use crate::state::Caches;
+use crate::state::scans::Scanner;
 use crate::state::tenant::Tenant;
 
 tokio::task_local! {
@@ -37,7 +38,7 @@ tokio::task_local! {
 /// What a request holds from its first scan to its end.
 struct Move {
     account: Arc<ScanAccount>,
-    _permit: OwnedSemaphorePermit,
+    _permits: [OwnedSemaphorePermit; 2],
 }
 
 /// Tells whether every call of a method is a scan. ListMembers must work on an overloaded node, and
@@ -93,22 +94,29 @@ impl AdmittedCall {
     pub async fn begin_scan(&self) -> Result<(), CallError> {
         let Ok(moved) = MOVE.try_with(Arc::clone) else { return Ok(()) };
         let Some(account) = self.scan_account()? else { return Ok(()) };
-        let (scans, began) = (&self.caches.scans, deadline::now());
-        let mut permit = None;
-        if moved.get().is_none() {
-            let permits = scans.permits((self.account().clone(), self.operation.method.index));
+        let (is_first, began) = (moved.get().is_none(), deadline::now());
+        let permit = async |scanner| {
+            let permits = self.caches.scans.permits((scanner, self.operation.method.index));
             let taken = timeout_at(self.deadline.into(), permits.acquire_owned()).await;
-            permit = taken.ok().and_then(Result::ok);
-            if permit.is_none() {
-                scans.waits.record(deadline::now() - began);
-                return Err(CallError::TooManyScans);
-            }
-        }
+            taken.ok().and_then(Result::ok).ok_or(CallError::TooManyScans)
+        };
         // The other half of the time is for the scan itself.
-        account.wait_for_rate(self.deadline.saturating_duration_since(deadline::now()) / 2).await;
-        scans.waits.record(deadline::now() - began);
-        if let Some(permit) = permit {
-            moved.get_or_init(|| Move { account, _permit: permit });
+        let rate =
+            || account.wait_for_rate(self.deadline.saturating_duration_since(deadline::now()) / 2);
+        let waiting = async {
+            if !is_first {
+                rate().await;
+                return Ok(None);
+            }
+            let of_caller = permit(Scanner::Caller(account.caller.clone())).await?;
+            // A caller that is over its rate must not keep its tenant's other callers waiting.
+            rate().await;
+            Ok(Some([of_caller, permit(Scanner::Tenant(account.tenant)).await?]))
+        };
+        let permits: Result<_, CallError> = waiting.await;
+        self.caches.scans.waits.record(deadline::now() - began);
+        if let Some(permits) = permits? {
+            moved.get_or_init(|| Move { account, _permits: permits });
             // Returns to `Gate::movable`.
             tokio::task::yield_now().await;
         }

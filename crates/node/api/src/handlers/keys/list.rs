@@ -67,6 +67,13 @@ impl Filter {
     }
 }
 
+/// Returns the size of the parts of a key that its owner chooses.
+fn text_bytes(key: &KeyRecord) -> usize {
+    let tags = key.lifecycle.tags.iter().map(|(name, value)| [name.as_str(), value.as_str()]);
+    let aliases = key.lifecycle.aliases.keys().map(|alias| alias.as_str());
+    tags.flatten().chain(aliases).chain([key.description.as_str()]).map(str::len).sum()
+}
+
 impl Handle<op::ListKeys> for Keys {
     async fn handle(
         &self,
@@ -83,8 +90,8 @@ impl Handle<op::ListKeys> for Keys {
         let chunk = |after: Option<KeyId>, limit: usize| -> Result<Vec<_>, CallError> {
             let (view, mut rows) = (self.changes.control().view(), Vec::new());
             let ids_of = if with_destroyed { keys_of } else { live_keys_of };
-            for id in ids_of(&*view, instance, after, limit)? {
-                let key = KeyRecord::load(&*view, &id)?;
+            let ids = ids_of(&*view, instance, after, limit)?;
+            for (&id, key) in ids.iter().zip(KeyRecord::load_each(&*view, &ids)?) {
                 let row = match key.filter(|key| call.allows(Subject::Key(key))) {
                     Some(key) if filter.takes(&key) => Row::Shown(key),
                     Some(_) => Row::Excluded,
@@ -106,23 +113,23 @@ impl Handle<op::ListKeys> for Keys {
                     takes: &|key: &KeyRecord| filter.takes(key),
                     is_filtered: filter != Filter::default(),
                 };
-                list.page(&request.page_token, size, |_| 0).await?
+                list.page(&request.page_token, size, text_bytes).await?
             }
             None => {
                 let after = tokens.read(&request.page_token)?;
-                (page::scan(after, size, Some(&tokens), |_| 0, chunk).await?, None)
+                (page::scan(after, size, Some(&tokens), text_bytes, chunk).await?, None)
             }
         };
         // Not through the cache of versions: a long list would fill it, and then pay for an
         // eviction with each key.
-        let view = self.changes.control().view();
-        let shown = |key: &KeyRecord| match KeyVersionRecord::load(&*view, &(key.id, key.primary))?
-        {
+        let versions: Vec<_> = page.shown.iter().map(|key| (key.id, key.primary)).collect();
+        let primaries = KeyVersionRecord::load_each(&*self.changes.control().view(), &versions)?;
+        let shown = |(key, primary): (&KeyRecord, Option<KeyVersionRecord>)| match primary {
             Some(primary) => Ok(convert::key(key, &primary, authorized.resource())),
             None => Err(CallError::Missing(format!("{} version {}", key.id, key.primary))),
         };
         Ok(v1::ListKeysResponse {
-            keys: page.shown.iter().map(shown).collect::<Result<_, _>>()?,
+            keys: page.shown.iter().zip(primaries).map(shown).collect::<Result<_, _>>()?,
             next_page_token: page.next_token,
             sorted,
             state_index: 0,
