@@ -225,6 +225,10 @@ def unread_responses():
     unread.on_each_front_end(new_token(), new_access_key_and_login()[0])
 
 
+def decoded_requests():
+    unread.decoded_requests(new_token())
+
+
 def greedy_tenant():
     token, (access_key, login) = new_token(), new_access_key_and_login()
     unread.beside_a_greedy_tenant(lambda: call_with_each_credential(token, access_key, login))

@@ -113,6 +113,40 @@ def on_each_front_end(token, access_key):
     assert wire.metric("evicted_connections_total") == 0
 
 
+def inflating(bearer, streams):
+    """Returns calls that wait for a state, and that take many times their length when decoded."""
+    index = 999999999999
+    wait = b"\x78" + wire.varint(index)
+    pairs, count = field(3, b"") * 30_000, 20_000
+    on_stream = message(b"\x08\x01" + field(4, field(1, wire.KEY.encode()) + pairs + wait))
+    items = json.dumps({"items": [{}] * count, "minStateIndex": index}, separators=",:").encode()
+    tags = message(field(1, wire.KEY.encode()) + field(2, b"") * 30_000 + wait)
+    return [
+        ("gRPC", GRPC, requests(f"{CRYPTO}/Encrypt", message(pairs + wait), fields=bearer, streams=streams)),
+        ("management", GRPC, requests("/twinkeep.v1.KeyService/TagKey", tags, fields=bearer, streams=streams)),
+        ("stream", GRPC, requests(f"{CRYPTO}/CryptoStream", on_stream, fields=bearer, streams=streams)),
+        ("JSON", HTTPS, requests("/v1/EncryptBatch", items, JSON, bearer, streams=streams)),
+    ]
+
+
+def decoded_requests(token):
+    """A request is charged what it takes in memory, and a flood of them loses its connections."""
+    bearer = {"authorization": f"Bearer {token}"}
+    for what, address, content in inflating(bearer, STREAMS[:8]):
+        with wire.http2(address) as connection:
+            connection.sendall(content)
+            print(what)
+            eventually(lambda: held() >= 8 * MIB, 8, interval=0.05)
+        eventually(lambda: held() == 0, 60, interval=0.05)
+    assert wire.metric("evicted_connections_total") == 0
+
+    _, address, content = inflating(bearer, STREAMS)[0]
+    pairs = [(wire.http2(address), content) for _ in range(6)]
+    with wire.growth_under(600, "decoded requests"):
+        wire.send_all(pairs)
+        eventually(lambda: evicted("caller") > 0, 30, interval=0.05)
+
+
 def greedy_token(name):
     admin = "twinkeep --as admin access"
     shell(f"{admin} grant {name} --role KEY_USER --instance greedy")

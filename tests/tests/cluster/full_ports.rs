@@ -1,14 +1,15 @@
 //! Probes and operators' commands at a node whose connections are all in use.
 
 use std::net::{SocketAddr, TcpStream};
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use tonic::transport::Endpoint;
 use twinkeep_client::v1;
 use twinkeep_net::Connector;
-use twinkeep_pki::{pem, tls};
-use twinkeep_tests::{Cluster, eventually, in_private_network, until};
+use twinkeep_pki::{Credential, pem, tls};
+use twinkeep_tests::{Cluster, eventually, in_private_network, unix_ms, until};
 
 const CURL: &str = "curl -sS -m 30 --noproxy '*' --cacert callers/endpoint-root.pem";
 /// More than the 16 spare connections of a node with 1,024 files.
@@ -43,7 +44,9 @@ async fn probes_and_operators_are_served_and_other_callers_are_told_the_limit() 
 
     // An application's pool takes the regular slots, and silent connections take the spare slots.
     let roots = pem::read_certificates(&std::fs::read(cluster.path("callers/endpoint-root.pem"))?)?;
-    let tls = tls::caller(None, &roots)?;
+    let [certificate, key] = ["callers/shop.pem", "callers/shop.key"].map(|at| cluster.path(at));
+    let own = Credential::from_files(certificate, key, unix_ms() / 1000)?;
+    let tls = tls::caller(Some(Arc::new(own)), &roots)?;
     let connect = async |address: SocketAddr| {
         let connector = Connector::new(tls.clone(), Duration::from_secs(30));
         let endpoint = Endpoint::from_shared(format!("http://{address}"))?;
@@ -124,6 +127,17 @@ async fn tenant_that_fills_a_port_yields_connections_to_another() -> Result<()> 
         Ok(cluster.client_at("greedy", node)?.get_caller_identity(Default::default()).await?)
     })
     .await?;
+    // Connections without a credential take every slot first, and yield them too.
+    let roots = pem::read_certificates(&std::fs::read(cluster.path("callers/endpoint-root.pem"))?)?;
+    let mut strangers = Vec::new();
+    for _ in 0..PORT_SIZE {
+        let connector = Connector::new(tls::caller(None, &roots)?, Duration::from_secs(30));
+        let endpoint = Endpoint::from_shared(format!("http://{}", node.client_address))?;
+        strangers.push(endpoint.connect_with_connector(connector).await?);
+    }
+    connect("greedy").await?;
+    drop(strangers);
+
     let mut accepted = 0;
     let refusal = loop {
         match connect("greedy").await {

@@ -53,6 +53,11 @@ async fn unread_responses_are_charged_on_every_front_end() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn requests_are_charged_by_their_decoded_size() -> Result<()> {
+    run("decoded_requests").await
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn slow_greedy_tenant_stays_within_its_share_and_fails_no_other_call() -> Result<()> {
     run("greedy_tenant").await
 }

@@ -4,7 +4,7 @@
 //! spare slot, and loses that slot to a newer connection unless an operator has called on it.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
-use std::task::Context;
+use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 use std::{fmt, io};
 
@@ -103,6 +103,21 @@ enum State {
     Closed,
 }
 
+impl State {
+    const fn is_regular(&self) -> bool {
+        matches!(self, Self::Waiting { .. } | Self::Regular { .. })
+    }
+
+    /// Takes the regular slot that was waited for, which frees the spare slot.
+    fn poll_queue(&mut self, cx: &mut Context<'_>) {
+        if let Self::Waiting { regular, .. } = self
+            && let Poll::Ready(permit) = regular.0.poll_unpin(cx)
+        {
+            *self = Self::Regular { _permit: permit };
+        }
+    }
+}
+
 /// A place in the queue for a regular slot.
 struct Queued(BoxFuture<'static, OwnedSemaphorePermit>);
 
@@ -117,15 +132,12 @@ impl SpareSlot {
     /// within the port's limit.
     pub fn try_promote(&self) -> bool {
         let mut state = self.state();
-        let permit = match &mut *state {
-            State::Spare { .. } => Arc::clone(&self.regular).try_acquire_owned().ok(),
-            State::Waiting { regular, .. } => regular.0.as_mut().now_or_never(),
-            State::Regular { .. } | State::Closed => None,
-        };
-        if let Some(permit) = permit {
+        if matches!(*state, State::Spare { .. })
+            && let Ok(permit) = Arc::clone(&self.regular).try_acquire_owned()
+        {
             *state = State::Regular { _permit: permit };
         }
-        matches!(*state, State::Waiting { .. } | State::Regular { .. })
+        state.is_regular()
     }
 
     /// Queues for the next regular slot that becomes free, and counts as regular meanwhile.
@@ -139,13 +151,13 @@ impl SpareSlot {
             }
             other => other,
         };
-        drop(state);
-        // The first attempt takes the place in the queue.
-        self.try_promote();
+        // The first poll takes the place in the queue, and the connection's task does the others.
+        state.poll_queue(&mut Context::from_waker(Waker::noop()));
+        self.task.wake();
     }
 
     pub(crate) fn is_regular(&self) -> bool {
-        matches!(*self.state(), State::Regular { .. })
+        self.state().is_regular()
     }
 
     /// Protects an operator's connection from newer connections.
@@ -170,7 +182,9 @@ impl SpareSlot {
 
     fn check_open(&self, cx: &Context<'_>) -> io::Result<()> {
         self.task.register(cx.waker());
-        match *self.state() {
+        let mut state = self.state();
+        state.poll_queue(&mut Context::from_waker(cx.waker()));
+        match *state {
             State::Closed => {
                 Err(io::Error::new(io::ErrorKind::ConnectionAborted, "the port is full"))
             }
@@ -238,14 +252,23 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn queued_connection_gets_the_next_regular_slot() {
+    async fn idle_queued_connection_gets_the_next_regular_slot_and_frees_its_spare_slot() {
         let regular = Arc::new(Semaphore::new(0));
         let mut pool = SparePool::new(2, Arc::clone(&regular));
         let (queued, other) = (pool.take().await, pool.take().await);
+        let (socket, _client) = duplex(1);
+        let mut socket = queued.guard(Box::new(socket));
+        tokio::spawn(async move { socket.read_u8().await });
+        tokio::time::sleep(GRACE).await;
         queued.queue_for_regular();
-        assert!(queued.try_promote() && !queued.is_regular());
+        assert!(queued.try_promote() && queued.is_regular());
+        tokio::time::sleep(GRACE).await;
+        assert_eq!(pool.free.available_permits(), 0);
+
         regular.add_permits(1);
-        assert!(!other.try_promote() && queued.try_promote() && queued.is_regular());
+        assert!(!other.try_promote());
+        tokio::time::sleep(GRACE).await;
+        assert_eq!(pool.free.available_permits(), 1);
     }
 
     #[tokio::test(start_paused = true)]

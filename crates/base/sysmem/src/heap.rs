@@ -4,11 +4,28 @@
 //! buffers and the fields of decoded messages. With [`Wiping`] as the global allocator, that memory
 //! is overwritten when it is freed. Live allocations, the stack and the heaps of C libraries are
 //! not covered.
+//!
+//! It also counts each thread's bytes, for [`growth`].
 
 #![expect(unsafe_code, reason = "a global allocator is unsafe to write")]
 
 use std::alloc::{GlobalAlloc, Layout};
 use std::arch::asm;
+use std::cell::Cell;
+
+thread_local! {
+    /// What this thread has allocated, less what it has freed. It wraps around.
+    static NET_BYTES: Cell<usize> = const { Cell::new(0) };
+}
+
+/// Runs `work`, and returns by how many bytes it grew the heap on this thread. That is always 0
+/// unless [`Wiping`] is the global allocator.
+#[inline]
+pub fn growth<T>(work: impl FnOnce() -> T) -> (T, usize) {
+    let before = NET_BYTES.get();
+    let result = work();
+    (result, NET_BYTES.get().wrapping_sub(before).cast_signed().max(0).cast_unsigned())
+}
 
 /// Wipes memory before the inner allocator takes it back.
 ///
@@ -28,16 +45,19 @@ pub struct Wiping<A>(pub A);
 // unwiped.
 unsafe impl<A: GlobalAlloc> GlobalAlloc for Wiping<A> {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
+        NET_BYTES.set(NET_BYTES.get().wrapping_add(layout.size()));
         // SAFETY: the caller's promises are the inner allocator's.
         unsafe { self.0.alloc(layout) }
     }
 
     unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
+        NET_BYTES.set(NET_BYTES.get().wrapping_add(layout.size()));
         // SAFETY: the caller's promises are the inner allocator's.
         unsafe { self.0.alloc_zeroed(layout) }
     }
 
     unsafe fn dealloc(&self, block: *mut u8, layout: Layout) {
+        NET_BYTES.set(NET_BYTES.get().wrapping_sub(layout.size()));
         // SAFETY: the caller owns `layout.size()` bytes at `block` and has no more use for them.
         // The empty assembly may read any memory, as far as the compiler knows, so that the writes
         // before it stay although the memory is freed next.

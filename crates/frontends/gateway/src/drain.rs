@@ -37,6 +37,11 @@ impl SharedBody {
         Self { shared: Arc::new(Mutex::new(shared)), deadline: Instant::now() + BODY_TIMEOUT }
     }
 
+    /// Returns how much the handler has read.
+    pub(crate) fn read_bytes(&self) -> usize {
+        self.shared.lock().read.as_ref().map_or(0, Charge::bytes)
+    }
+
     /// Discards the unread part. Gives up after [`DRAIN_BYTES_MAX`], or when the request is
     /// [`BODY_TIMEOUT`] old.
     pub(crate) async fn drain(mut self) {

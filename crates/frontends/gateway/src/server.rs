@@ -62,7 +62,14 @@ async fn serve_connection(connection: TlsConnection, router: Router, stop: Cance
         let router = router.clone();
         async move {
             charge.account().room().await;
-            let mut response = router.respond(request.map(Body::new)).await;
+            // The body and the call itself are charged already.
+            let free_bytes = || 2 * body.read_bytes() + REQUEST_BYTES;
+            let responded = {
+                let responding = pin!(router.respond(request.map(Body::new)));
+                charge.account().charge(0).drive(free_bytes, responding).await
+            };
+            // The connection is closed, which ends this task.
+            let Some(mut response) = responded else { return std::future::pending().await };
             if is_last {
                 response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
             }

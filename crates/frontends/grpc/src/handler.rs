@@ -18,7 +18,7 @@ use twinkeep_proto::v1;
 use twinkeep_proto::v1::method::{self, Method};
 
 use crate::headers::Headers;
-use crate::request::{EncodedRequest, Messages, malformed, single};
+use crate::request::{EncodedRequest, Messages, decode, single};
 use crate::response::{EncodedResponse, ResponseBody};
 use crate::status::status;
 use crate::stream;
@@ -162,8 +162,9 @@ fn crypto_stream<'a>(call: &'a Call<'a>, body: RequestBody) -> Running<'a> {
 }
 
 async fn unary(call: &Call<'_>, rpc: &EncodedRpc, body: RequestBody) -> Outcome {
-    let (EncodedRequest(request), _read) = single(body, call.account, call.timeout).await?;
-    let running = rpc.call(call.operations, call.context(), request).map_err(malformed)?;
+    let (EncodedRequest(request), mut charge) = single(body, call.account, call.timeout).await?;
+    let start = |request| rpc.call(call.operations, call.context(), request);
+    let running = decode(&mut charge, request, start)?;
     let (id, response) = running.await?;
     Ok((id, ResponseBody::unary(&EncodedResponse(response))))
 }
@@ -174,7 +175,8 @@ async fn server_stream(call: &Call<'_>, rpc: &EncodedStreamRpc, body: RequestBod
     if rpc.method != method::WATCH_TOPOLOGY {
         charge.grow(READ_AHEAD_BYTES);
     }
-    let opening = rpc.open(call.operations, call.context(), request).map_err(malformed)?;
+    let open = |request| rpc.open(call.operations, call.context(), request);
+    let opening = decode(&mut charge, request, open)?;
     let (id, responses) = opening.await?;
     let responses = responses.map_ok(move |response| {
         let _held_by_the_stream = &charge;

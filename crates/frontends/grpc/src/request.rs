@@ -21,7 +21,7 @@ use twinkeep_pipeline::limits::{DEADLINE_MAX, REQUEST_BYTES_MAX};
 
 use crate::frame::{self, Deframer, FrameError};
 
-/// How long a unary request may take to arrive, and how long a large message of a stream may stall.
+/// How long a unary request, or a large message of a stream, may take to arrive.
 const RECEIVE_TIMEOUT: Duration = DEADLINE_MAX;
 
 /// A request message.
@@ -83,29 +83,43 @@ pub(crate) async fn single<T: Decode>(
         }
     });
     let message = reading.await?;
-    let Reader { body, read, .. } = reader;
+    let Reader { body, mut read, .. } = reader;
     drop(body);
     account.room().await;
-    Ok((T::from_frame(message).map_err(malformed)?, read))
+    Ok((decode(&mut read, message, T::from_frame)?, read))
+}
+
+/// Decodes a message, and adds to its charge what it then takes beyond its length.
+pub(crate) fn decode<T>(
+    charge: &mut Charge,
+    message: Bytes,
+    decode: impl FnOnce(Bytes) -> Result<T, DecodeError>,
+) -> Result<T, Status> {
+    let decoded = charge.decode(message.len(), || decode(message));
+    decoded.ok_or_else(|| Status::unavailable("the caller is out of memory"))?.map_err(malformed)
 }
 
 /// The messages of a request. It must not be polled after its end or an error.
 pub(crate) struct Messages<T, B = RequestBody> {
     reader: Reader<B>,
+    /// The most that decoding has added to a message since the last release.
+    growth_bytes: usize,
     message: PhantomData<fn() -> T>,
 }
 
 impl<T, B> Messages<T, B> {
     pub(crate) fn new(body: B, account: &Arc<Account>) -> Self {
-        Self { reader: Reader::new(body, account), message: PhantomData }
+        Self { reader: Reader::new(body, account), growth_bytes: 0, message: PhantomData }
     }
 
-    pub(crate) const fn account(&self) -> &Arc<Account> {
-        self.reader.read.account()
+    /// Charges a message of `len` bytes that was returned, and that outlives the next release.
+    pub(crate) fn keep(&self, len: usize) -> Charge {
+        self.reader.read.account().charge(len + self.growth_bytes)
     }
 
     /// Stops charging the messages that have been returned.
     pub(crate) fn release(&mut self) {
+        self.growth_bytes = 0;
         self.reader.release();
     }
 }
@@ -118,10 +132,12 @@ where
     type Item = Result<T, Status>;
 
     fn poll_next(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
-        self.get_mut()
-            .reader
-            .poll_message(REQUEST_BYTES_MAX, context)
-            .map(|next| Some(next?.and_then(|message| T::from_frame(message).map_err(malformed))))
+        let Self { reader, growth_bytes, .. } = self.get_mut();
+        let next = ready!(reader.poll_message(REQUEST_BYTES_MAX, context));
+        let before = reader.read.bytes();
+        let next = next.map(|message| decode(&mut reader.read, message?, T::from_frame));
+        *growth_bytes = (reader.read.bytes() - before).max(*growth_bytes);
+        Poll::Ready(next)
     }
 }
 
@@ -178,7 +194,7 @@ struct Reader<B> {
 /// An incomplete message that needs a reservation. Its stream is not read until it has one.
 struct LargeMessage {
     reservation: MaybeDone<BoxFuture<'static, Reservation>>,
-    stall: Timer,
+    timer: Timer,
 }
 
 impl<B> Reader<B> {
@@ -214,15 +230,12 @@ impl<B: Body<Data = Bytes, Error: Into<StdError>> + Unpin> Reader<B> {
             {
                 let large = self.large.get_or_insert_with(|| {
                     let reservation = maybe_done(self.read.account().reserve(len));
-                    Box::new(LargeMessage { reservation, stall: Timer::default() })
+                    Box::new(LargeMessage { reservation, timer: Timer::default() })
                 });
                 ready!(large.reservation.poll_unpin(context));
             }
             match (Pin::new(&mut self.body).poll_frame(context), &mut self.large) {
-                (Poll::Ready(Some(Ok(frame))), large) => {
-                    if let Some(large) = large {
-                        large.stall = Timer::default();
-                    }
+                (Poll::Ready(Some(Ok(frame))), _) => {
                     // gRPC defines no trailers for a request.
                     let chunk = frame.into_data().unwrap_or_default();
                     self.read.grow(chunk.len());
@@ -235,7 +248,7 @@ impl<B: Body<Data = Bytes, Error: Into<StdError>> + Unpin> Reader<B> {
                 (Poll::Ready(None), _) => break,
                 (Poll::Pending, None) => return Poll::Pending,
                 (Poll::Pending, Some(large)) => {
-                    let status = ready!(large.stall.poll_expired(context));
+                    let status = ready!(large.timer.poll_expired(context));
                     self.large = None;
                     return Poll::Ready(Some(Err(status)));
                 }
@@ -260,7 +273,7 @@ impl Timer {
 }
 
 /// gRPC specifies INTERNAL for a request that cannot be parsed.
-pub(crate) fn malformed(error: DecodeError) -> Status {
+fn malformed(error: DecodeError) -> Status {
     Status::internal(error.to_string())
 }
 
@@ -360,6 +373,16 @@ mod tests {
         assert!(large.next().now_or_never().is_none());
         assert_eq!(stalled.next().await.unwrap().unwrap_err().code(), Code::DeadlineExceeded);
         assert_eq!(large.next().await.unwrap().unwrap().len(), SMALL_MESSAGE_BYTES);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn large_message_that_trickles_in_gives_up_its_room() {
+        let account = Budget::new(REQUEST_BYTES_MAX, REQUEST_BYTES_MAX).account(None);
+        let start = Bytes::copy_from_slice(&frame::prefix(REQUEST_BYTES_MAX));
+        let bytes = stream::iter(0..10).then(|_| sleep(RECEIVE_TIMEOUT / 3).map(|()| "a".into()));
+        let frames = stream::iter([start]).chain(bytes).map(Frame::data).map(Ok::<_, Status>);
+        let mut messages = Messages::<Bytes, _>::new(StreamBody::new(frames.boxed()), &account);
+        assert_eq!(messages.next().await.unwrap().unwrap_err().code(), Code::DeadlineExceeded);
     }
 
     #[test]

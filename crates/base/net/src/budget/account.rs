@@ -87,7 +87,7 @@ impl Budget {
     /// Opens the account of a connection. One without TLS is local, and counts as authenticated.
     #[must_use]
     pub fn account(&self, info: Option<ConnectInfo>) -> Arc<Account> {
-        Arc::new(Account {
+        let account = Arc::new(Account {
             port: self.clone(),
             id: self.ledger.as_ref().map_or(0, |ledger| ledger.next_id()),
             info,
@@ -104,7 +104,11 @@ impl Budget {
             is_closed: AtomicBool::new(false),
             task: AtomicWaker::new(),
             room: Notify::new(),
-        })
+        });
+        if account.is_charged() {
+            self.connections.add(&account);
+        }
+        account
     }
 }
 
@@ -126,9 +130,7 @@ impl Account {
     /// Counts the connection against a caller and its instance, unless it has an owner.
     pub fn set_owner(self: &Arc<Self>, caller: &CallerName, instance: u64) {
         if let Some(ledger) = &self.port.ledger {
-            if self.owner.set(ledger.owner(caller, instance)).is_ok() {
-                self.port.owned.add(self);
-            }
+            self.owner.get_or_init(|| ledger.owner(caller, instance));
             ledger.book(self);
         }
     }
@@ -302,6 +304,13 @@ impl Charge {
     #[inline]
     pub fn grow(&mut self, bytes: usize) {
         self.resize(self.bytes + bytes);
+    }
+
+    /// Returns the bytes that are charged.
+    #[inline]
+    #[must_use]
+    pub const fn bytes(&self) -> usize {
+        self.bytes
     }
 
     /// Returns the account that is charged.

@@ -147,6 +147,15 @@ impl Ledger {
         (self.observer)(Event::Held(state.held_bytes));
     }
 
+    /// Tells whether a connection may hold `bytes` more, and closes it if they exceed a share.
+    pub(super) fn admit(&self, account: &Account, bytes: usize) -> bool {
+        let owner = account.owner.get().unwrap_or(&self.unknown);
+        if let Some(limit) = owner.exceeded_with(bytes).filter(|_| !account.is_closed()) {
+            self.close(account, limit);
+        }
+        !account.is_closed()
+    }
+
     pub(super) fn close(&self, account: &Account, limit: Limit) {
         let mut state = self.state.lock();
         self.close_locked(&mut state, account, limit);
@@ -193,13 +202,8 @@ impl State {
 
     /// Returns a limit that `owner` exceeds, and the connection to close for it.
     fn excess(&self, owner: &Arc<Owner>) -> Option<(Arc<Account>, Limit)> {
-        let limit = match owner.shares().map(|share| share.held() > share.sizes.max) {
-            [true, _] if owner.name.is_none() => Limit::Unauthenticated,
-            [true, _] => Limit::Caller,
-            [_, true] => Limit::Instance,
-            _ if self.held_bytes > NODE_BYTES_MAX => Limit::Node,
-            _ => return None,
-        };
+        let of_node = (self.held_bytes > NODE_BYTES_MAX).then_some(Limit::Node);
+        let limit = owner.exceeded_with(0).or(of_node)?;
         let counts = |entry: &&Entry| match limit {
             Limit::Node => true,
             Limit::Instance => Arc::ptr_eq(&entry.owner.instance, &owner.instance),
@@ -225,6 +229,16 @@ impl Entry {
 impl Owner {
     pub(super) fn is_short(&self) -> bool {
         self.shares().iter().any(|share| share.held() >= share.sizes.short)
+    }
+
+    /// Returns the share that this owner would exceed with `bytes` more.
+    fn exceeded_with(&self, bytes: usize) -> Option<Limit> {
+        match self.shares().map(|share| share.held() + bytes > share.sizes.max) {
+            [true, _] if self.name.is_none() => Some(Limit::Unauthenticated),
+            [true, _] => Some(Limit::Caller),
+            [_, true] => Some(Limit::Instance),
+            _ => None,
+        }
     }
 
     /// Returns a number that the callers of one instance share.

@@ -7,6 +7,7 @@
 //! |--------------------------------|------------------------------|----------------------------|
 //! | frames that h2 has queued      | [`Metered`]                  | the stream's sender        |
 //! | a call, and what it has read   | its front end                | [`Account::reserve`]       |
+//! | what decoding has added        | [`Charge::decode`]           | nothing                    |
 //! | a batch's future response      | [`Account::expect_response`] | the next batch             |
 //! | a response, until it is sent   | [`ChargedBody`]              | [`Account::room`]          |
 //!
@@ -19,6 +20,7 @@
 mod account;
 mod backlog;
 mod body;
+mod decoded;
 mod frames;
 mod ledger;
 mod request;
@@ -50,7 +52,7 @@ pub struct Budget {
     connection_message_bytes: usize,
     /// `None` on the peer port, whose connections are never closed for their memory.
     ledger: Option<Arc<Ledger>>,
-    owned: Arc<slots::Owned>,
+    connections: Arc<slots::Connections>,
 }
 
 impl Budget {
@@ -62,7 +64,7 @@ impl Budget {
             message_bytes: Arc::new(Semaphore::new(bytes)),
             connection_message_bytes: connection_bytes.min(bytes),
             ledger: None,
-            owned: Arc::default(),
+            connections: Arc::default(),
         }
     }
 

@@ -169,7 +169,7 @@ impl Driver {
                     } else {
                         let follower = at.checked_sub(1).map(|at| &self.inbox.arrived[at]);
                         let len = follower.map_or(first_len, CryptoStreamRequest::encoded_len);
-                        let charge = self.inbox.account().charge(len);
+                        let charge = self.inbox.keep(len);
                         self.pending.spawn(call_id, call, self.shared.meter.message(), charge);
                     }
                 }

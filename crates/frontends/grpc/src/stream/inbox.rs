@@ -1,13 +1,12 @@
 //! Reads a stream's messages ahead, so that those which have arrived together can run as a group.
 
 use std::collections::VecDeque;
-use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use futures::StreamExt as _;
 use prost::Message as _;
 use tonic::Status;
-use twinkeep_net::budget::Account;
+use twinkeep_net::budget::Charge;
 use twinkeep_pipeline::limits::GROUP_COST_MAX;
 use twinkeep_proto::v1::CryptoStreamRequest;
 
@@ -29,8 +28,9 @@ impl Inbox {
         Self { incoming, arrived: VecDeque::new(), end: None }
     }
 
-    pub(super) const fn account(&self) -> &Arc<Account> {
-        self.incoming.account()
+    /// Charges a call that continues after later messages are read.
+    pub(super) fn keep(&self, len: usize) -> Charge {
+        self.incoming.keep(len)
     }
 
     /// Returns the next message. It never waits for the messages after that one.

@@ -40,16 +40,15 @@ impl Gate {
     }
 }
 
-/// Charges a batch's decoded items, and waits for room for its response. The batches of a
-/// connection run in turns, so their responses would otherwise all grow before any is charged.
+/// Waits for room for a batch's response, and charges it. The batches of a connection run in turns,
+/// so their responses would otherwise all grow before any is charged.
 pub(super) async fn charge_batch<T: Sync>(
     peer: &Peer,
     items: &[T],
     deadline: Instant,
-) -> Result<Option<[Charge; 2]>, CallError> {
+) -> Result<Option<Charge>, CallError> {
     let Some(account) = &peer.account else { return Ok(None) };
-    let decoded = account.charge(size_of_val(items));
     let bytes = items.len().saturating_mul(RANDOM_BYTES_MAX).min(BATCH_RESPONSE_BYTES_MAX);
     let expected = timeout_at(deadline.into(), account.expect_response(bytes)).await;
-    Ok(Some([decoded, expected.map_err(|_| CallError::NoRoomForResponse)?]))
+    Ok(Some(expected.map_err(|_| CallError::NoRoomForResponse)?))
 }
