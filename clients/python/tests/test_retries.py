@@ -14,7 +14,7 @@ from support import ScriptedNode, eventually, refuses, responds, silent
 import twinkeep
 from twinkeep import _node, _pool, _router, errors
 from twinkeep._schema import message_class
-from twinkeep.types import GenerateRandomRequest
+from twinkeep.types import EncryptRequest, GenerateRandomRequest
 
 # The standard check value of CRC-32C.
 RANDOM = {"data": b"123456789", "data_crc32c": 0xE3069283}
@@ -241,6 +241,13 @@ def test_batch_with_unserved_items_returns_the_best_response(scripted):
     kms, *_ = scripted(responds(results=[unserved] * 2), responds(results=[{"ok": RANDOM}, unserved]))
     served, failed = kms.generate_random_batch([GenerateRandomRequest(9)] * 2)
     assert (served.data, failed.error.reason) == (RANDOM["data"], "HSM_UNAVAILABLE")
+
+
+def test_item_that_fits_in_no_batch_fails_alone(scripted):
+    kms, _ = scripted(responds(results=[{"ok": {"verified_plaintext_crc32c": True}}] * 2))
+    results = kms.encrypt_batch([EncryptRequest("k", bytes(size)) for size in (1, 3 << 20, 1)])
+    assert [bool(result) for result in results] == [True, False, True]
+    assert results[1].error.reason == "REQUEST_TOO_LARGE"
 
 
 def test_enum_value_of_a_newer_server_is_kept(scripted):
