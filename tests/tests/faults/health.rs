@@ -210,6 +210,11 @@ async fn slow_promotion_of_a_hung_disk_does_not_stop_writes() -> anyhow::Result<
     ensure!(early.code != 0, "{early:?}");
     eventually(|| cluster.succeeds(&format!("{admin} --timeout 3 zone prefer a")))?;
     eventually(|| cluster.fails(&promote, 4, "its disk hangs"))?;
+    eventually(|| {
+        let status = cluster.succeeds(&format!("{admin} cluster status"))?;
+        ensure!(status.contains("hangs") && status.contains("writes work"), "{status}");
+        Ok(())
+    })?;
     drop(hang);
     eventually(|| cluster.succeeds(&promote)).map(drop)
 }

@@ -53,7 +53,7 @@ pub fn combine(
     responses: &[v1::GetStatusResponse],
     of: fn(&[View], &[Voter]) -> Survey,
 ) -> Survey {
-    let voters = members.iter().filter(|member| member.standing() == v1::Standing::Voter);
+    let voters = members.iter().filter(|member| votes(member));
     let voter = |member: &v1::Member| Voter { id: member.node_id, can_lead: is_data(member) };
     let views: Vec<_> = responses.iter().map(|seen| view(seen, members)).collect();
     of(&views, &voters.map(voter).collect::<Vec<_>>())
@@ -81,6 +81,11 @@ fn view(seen: &v1::GetStatusResponse, members: &[v1::Member]) -> View {
         lagging: seen.members.iter().filter(|m| m.slow).map(|member| member.node_id).collect(),
         reports: probes.map(|probes| (probes.node_id, report(probes))).collect(),
     }
+}
+
+/// Whether quorums count a member's vote.
+fn votes(member: &v1::Member) -> bool {
+    member.standing() == v1::Standing::Voter && !member.promotion_pending
 }
 
 fn is_data(member: &v1::Member) -> bool {
@@ -129,4 +134,35 @@ pub fn named_address(place: &v1::Placement) -> Option<String> {
 /// Whether a member was removed from the cluster.
 pub fn removed(member: &v1::Member) -> bool {
     member.standing == i32::from(v1::Standing::Removed)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn hung_disk_blocks_writes_only_once_its_node_votes() {
+        let probes = vec![
+            v1::ProbeResults { node_id: 1, ..Default::default() },
+            v1::ProbeResults { node_id: 2, disk_hung: true, ..Default::default() },
+        ];
+        let observed = v1::Observations { leader_confirmed: true, probes, ..Default::default() };
+        let leader = [v1::GetStatusResponse {
+            node_id: 1,
+            leader_node_id: 1,
+            observations: Some(observed),
+            ..Default::default()
+        }];
+        let voter = |node_id, promotion_pending| v1::Member {
+            node_id,
+            role: v1::NodeRole::Data.into(),
+            standing: v1::Standing::Voter.into(),
+            promotion_pending,
+            ..Default::default()
+        };
+        for is_pending in [true, false] {
+            let survey = combine(&[voter(1, false), voter(2, is_pending)], &leader, Survey::of);
+            assert_eq!(survey.are_writes_blocked, !is_pending);
+        }
+    }
 }

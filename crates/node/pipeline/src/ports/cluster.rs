@@ -334,6 +334,8 @@ pub struct NodeStatus {
 pub struct PeerHealth {
     /// Whether it was heard from within the last second.
     pub reachable: bool,
+    /// Whether Raft counts its vote. That follows the node's record with a delay.
+    pub is_voter: bool,
     /// The last index known to be stored there; known to the leader alone.
     pub matched_index: Option<u64>,
     /// Whether it delays entries, or is too far behind to be waited for; known to the leader alone.

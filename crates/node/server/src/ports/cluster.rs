@@ -142,8 +142,8 @@ impl Cluster {
 
 fn peer_health(member: &Member, heard: bool) -> PeerHealth {
     let reachable = heard || member.silent_for.is_some_and(|silence| silence <= SILENT_MAX);
-    let Member { matched_index, snapshot_percent, .. } = *member;
-    PeerHealth { reachable, matched_index, is_slow: member.lags(), snapshot_percent }
+    let Member { is_voter, matched_index, snapshot_percent, .. } = *member;
+    PeerHealth { reachable, is_voter, matched_index, is_slow: member.lags(), snapshot_percent }
 }
 
 pub(crate) fn request_error(error: IssueError) -> ClusterError {

@@ -239,6 +239,7 @@ pub(super) mod tests {
             name: String::new(),
             role,
             standing: "VOTER",
+            promotion_pending: false,
             leads: node_id == 1,
             client_address: format!("127.0.1.{node_id}:7100"),
             peer_address: format!("127.0.1.{node_id}:7101"),

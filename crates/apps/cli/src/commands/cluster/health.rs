@@ -49,7 +49,7 @@ impl Health {
         let zone = zones.first().map_or("", |zone| zone.zone.as_str());
         let health = Self::of(zones, survey, leader_node_id, zone, None);
         let nodes = zones.iter().flat_map(|zone| &zone.nodes);
-        let (level, summary) = match nodes.filter(|node| node.standing == "VOTER").count() {
+        let (level, summary) = match nodes.filter(|node| node.votes()).count() {
             _ if health.level != Level::Healthy => return health,
             1 => (
                 Level::Healthy,
@@ -97,6 +97,8 @@ impl Health {
         wrong.extend(unmigrated.map(|ids| {
             format!("serving no callers until `twinkeep cluster raise-version --socket`: {ids}")
         }));
+        let promoted = ids(&|node| node.promotion_pending);
+        wrong.extend(promoted.map(|ids| format!("promotion pending: {ids}")));
         let has_bad_disk = |node: &Node| survey.disks.contains_key(&node.node_id);
         let is_blocked = |node: &Node| node.own.as_ref().is_some_and(|own| own.audit_blocked);
         let blocked = ids(&|node| is_blocked(node) && !has_bad_disk(node));
@@ -119,7 +121,7 @@ impl Health {
         };
         let keys_usable = all().any(is_open);
         let may_lead = |node: &Node| {
-            let runs = node.standing == "VOTER" && node.is_up() != Some(false);
+            let runs = node.votes() && node.is_up() != Some(false);
             runs && !node.is_witness() && !sealed(node)
         };
         let outage = match minority {
@@ -181,7 +183,7 @@ impl Health {
 
 /// Describes the loss of quorum, if too many voters are unreachable.
 fn minority(zones: &[Zone]) -> Option<String> {
-    let voters = || zones.iter().flat_map(|zone| &zone.nodes).filter(|n| n.standing == "VOTER");
+    let voters = || zones.iter().flat_map(|zone| &zone.nodes).filter(|n| n.votes());
     let (all, silent) = (voters().count(), voters().filter(|n| n.is_up() == Some(false)).count());
     let (heard, needed) = (all - silent, all / 2 + 1);
     (heard < needed)
@@ -191,7 +193,7 @@ fn minority(zones: &[Zone]) -> Option<String> {
 /// Whether the voters outside a zone are a majority with working disks and links.
 fn survives(zones: &[Zone], survey: &Survey, lost: &str) -> bool {
     fn voters(zone: &Zone) -> impl Iterator<Item = &Node> {
-        zone.nodes.iter().filter(|node| node.standing == "VOTER")
+        zone.nodes.iter().filter(|node| node.votes())
     }
     // A witness that nobody was asked about is taken for up: it is listed as not known.
     let left = zones.iter().filter(|zone| zone.zone != lost).flat_map(voters);

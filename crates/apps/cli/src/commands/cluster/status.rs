@@ -91,6 +91,9 @@ pub(super) struct Node {
     pub(super) name: String,
     pub(super) role: &'static str,
     pub(super) standing: &'static str,
+    /// Whether it was promoted, but does not vote yet; absent if not.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(super) promotion_pending: bool,
     pub(super) leads: bool,
     pub(super) client_address: String,
     pub(super) peer_address: String,
@@ -258,6 +261,7 @@ impl Node {
             name: member.name.clone(),
             role: v1::NodeRole::name(member.role),
             standing: v1::Standing::name(member.standing),
+            promotion_pending: member.promotion_pending,
             leads: member.node_id == seen.leader_node_id,
             client_address: place.client_address.clone(),
             peer_address: place.peer_address.clone(),
@@ -278,6 +282,11 @@ impl Node {
     /// Whether it is a witness, which has no callers.
     pub(super) fn is_witness(&self) -> bool {
         self.role == "WITNESS"
+    }
+
+    /// Whether quorums count its vote.
+    pub(super) fn votes(&self) -> bool {
+        self.standing == "VOTER" && !self.promotion_pending
     }
 
     /// Whether the node responded or is reachable by its peers; `None` if no queried node can know.

@@ -191,6 +191,8 @@ fn member(
         matched_index: health.and_then(|health| health.matched_index).unwrap_or(0),
         slow: health.is_some_and(|health| health.is_slow),
         snapshot_percent: health.and_then(|health| health.snapshot_percent),
+        promotion_pending: node.standing == Standing::Voter
+            && health.is_some_and(|health| !health.is_voter),
         revision: node.revision.get(),
     }
 }

@@ -145,7 +145,7 @@ fn member(zone: &str, node: &Seen, response: Option<&v1::DiagnoseResponse>) -> N
         name: node.name.clone(),
         zone: zone.to_owned(),
         is_witness: node.is_witness(),
-        is_voter: node.standing == "VOTER",
+        is_voter: node.votes(),
         is_up: if response.is_some() { Some(true) } else { node.is_up() },
         behind: node.entries_behind,
         snapshot_percent: node.snapshot_percent,

@@ -100,11 +100,11 @@ fn backup(schedule: Option<&ScheduleView>) -> Backup {
 }
 
 fn node(node: &status::Node) -> Node {
-    let role = match node.standing {
-        _ if node.is_witness() => Role::Witness,
-        _ if node.leads => Role::Leader,
-        "VOTER" => Role::Follower,
-        _ => Role::Learner,
+    let role = match () {
+        () if node.is_witness() => Role::Witness,
+        () if node.leads => Role::Leader,
+        () if node.votes() => Role::Follower,
+        () => Role::Learner,
     };
     let state = match (&node.own, node.reachable) {
         (Some(own), _) if own.sealed => State::Sealed,
