@@ -34,6 +34,30 @@ impl Disk {
     }
 }
 
+/// What keeps a data node from serving calls. The node's `/readyz` and the cluster's verdict both
+/// decide by [`Self::is_ready`].
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct NodeReadiness {
+    /// Whether it is sealed.
+    pub is_sealed: bool,
+    /// Whether it waits for its peers to confirm that its state is not an old copy.
+    pub is_unconfirmed: bool,
+    /// Whether its release does not serve the cluster's version.
+    pub needs_migration: bool,
+    /// Whether its audit log accepts no records. Every call needs one.
+    pub is_audit_blocked: bool,
+    /// Whether its disk hangs. An idle node writes no audit record that would show this.
+    pub is_disk_hung: bool,
+}
+
+impl NodeReadiness {
+    /// Tells whether nothing keeps the node from serving calls.
+    #[must_use]
+    pub fn is_ready(self) -> bool {
+        self == Self::default()
+    }
+}
+
 /// What is wrong with the connections that one node opens to another.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum LinkFault {

@@ -8,6 +8,7 @@ use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 use twinkeep_api::Operations;
 use twinkeep_audit::Log;
+use twinkeep_core::health::NodeReadiness;
 use twinkeep_gateway::Readiness;
 use twinkeep_grpc::health::{self, Condition};
 use twinkeep_jobs::Schedule::{OnEvent, Periodic};
@@ -69,28 +70,28 @@ pub(super) async fn report_health(
 ) {
     let (mut reported, mut reported_fresh) = (None, None);
     while !leaving.is_cancelled() {
-        let condition = if audit.status().outage.is_some() {
-            // Every call fails while its audit record cannot be written, so callers should use
-            // other nodes.
-            Condition::Down
-        } else if assembly.unsealer.is_sealed() {
-            Condition::Sealed
-        } else if assembly.needs_migration() {
-            Condition::Unmigrated
-        } else if !assembly.node().is_disk_confirmed() || awaits_first_lease(assembly.node()) {
-            Condition::Unconfirmed
-        } else {
-            Condition::Serving
+        let node = assembly.node();
+        let own = NodeReadiness {
+            is_sealed: assembly.unsealer.is_sealed(),
+            is_unconfirmed: !node.is_disk_confirmed() || awaits_first_lease(node),
+            needs_migration: assembly.needs_migration(),
+            is_audit_blocked: audit.status().outage.is_some(),
+            is_disk_hung: node.is_disk_hung(),
+        };
+        let condition = match own {
+            NodeReadiness { is_audit_blocked: true, .. } => Condition::Down,
+            NodeReadiness { is_sealed: true, .. } => Condition::Sealed,
+            NodeReadiness { needs_migration: true, .. } => Condition::Unmigrated,
+            NodeReadiness { is_unconfirmed: true, .. } => Condition::Unconfirmed,
+            _ => Condition::Serving,
         };
         if reported != Some(condition) {
             health::report(&reporter, condition).await;
             operations.set_serving(condition == Condition::Serving);
             reported = Some(condition);
         }
-        // An idle node writes no audit record that would show a hung disk.
-        readiness.set(condition == Condition::Serving && !assembly.node().is_disk_hung());
-        let is_fresh =
-            condition == Condition::Serving && assembly.node().freshness() == Freshness::Fresh;
+        readiness.set(own.is_ready());
+        let is_fresh = condition == Condition::Serving && node.freshness() == Freshness::Fresh;
         if reported_fresh.replace(is_fresh) != Some(is_fresh) {
             health::report_fresh(&reporter, is_fresh).await;
         }
