@@ -36,7 +36,7 @@ async fn node_survives_a_cleanup_of_log_files_and_exits_without_other_files() ->
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn snapshot_that_loses_a_file_just_before_a_stop_is_replaced() -> anyhow::Result<()> {
+async fn snapshot_that_loses_a_file_around_a_stop_is_replaced() -> anyhow::Result<()> {
     let cluster = Cluster::start_with(&["--topology", "1", "--snapshot-every", "10"]).await?;
     let node = cluster.node("a1")?;
     let key = eventually(|| cluster.create_key())?;
@@ -54,6 +54,10 @@ async fn snapshot_that_loses_a_file_just_before_a_stop_is_replaced() -> anyhow::
         ensure!(cluster.pid(node).is_none(), "the node still runs");
         Ok(())
     })?;
+    // This fails unless the node has replaced the snapshot before it exited.
+    cluster.succeeds("rm a1/data/snapshots/[0-9]*/CURRENT")?;
     cluster.start_all()?;
-    eventually(|| cluster.encrypt_at(node, &key)).map(drop)
+    eventually(|| cluster.encrypt_at(node, &key))?;
+    let only_intact = "for it in a1/data/snapshots/[0-9]*; do test -e $it/CURRENT || exit 1; done";
+    eventually(|| cluster.succeeds(only_intact)).map(drop)
 }

@@ -356,7 +356,7 @@ pub(crate) fn marker(id: &LogId) -> Bytes {
     Bytes::copy_from_slice(&encode_log_id(id))
 }
 
-fn read_log_id(marker: &[u8]) -> io::Result<LogId> {
+pub(crate) fn read_log_id(marker: &[u8]) -> io::Result<LogId> {
     decode_log_id(marker).map_err(damaged)
 }
 

@@ -31,7 +31,7 @@ pub(crate) type Snapshot = openraft::Snapshot<LeaderId, Membership, SnapshotData
 /// A stored snapshot. Its files stay for as long as a clone is held.
 #[derive(Clone)]
 pub struct SnapshotData {
-    /// `None` for the state before its first entry, which has nothing to store.
+    /// `None` for the state before its first entry, and for [`Self::placeholder`].
     stored: Option<Arc<Stored>>,
     applied: Applied,
 }
@@ -40,6 +40,12 @@ impl SnapshotData {
     fn of(stored: Arc<Stored>) -> Result<Self, Malformed> {
         let applied = Applied::decode(stored.manifest().meta())?;
         Ok(Self { stored: Some(stored), applied })
+    }
+
+    /// Stands for a lost snapshot, because openraft stops without one. Attempts to send it fail,
+    /// and are repeated.
+    pub(crate) fn placeholder(applied: Applied) -> Self {
+        Self { stored: None, applied }
     }
 
     /// Returns the last entry that the snapshot covers.

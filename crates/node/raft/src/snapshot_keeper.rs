@@ -116,9 +116,7 @@ fn is_due(shared: &Shared) -> bool {
     let every = shared.config.snapshot_every;
     let applied = shared.applied_index().map_or(0, |index| index + 1);
     let covered = newest(shared).map_or(0, |index| index + 1);
-    if shared.snapshots.lost_index().is_some_and(|lost| lost >= covered)
-        || intervals_in_bytes(shared) > 0
-    {
+    if is_lost(shared) || intervals_in_bytes(shared) > 0 {
         return true;
     }
     if can_build(shared) {
@@ -129,6 +127,11 @@ fn is_due(shared: &Shared) -> bool {
     // A node that fetches uses the snapshot's age instead of a schedule. It must not fetch each
     // snapshot that its peers build.
     applied.saturating_sub(covered) >= every
+}
+
+/// Tells whether a snapshot is gone, and has no replacement yet.
+fn is_lost(shared: &Shared) -> bool {
+    newest(shared) < shared.snapshots.lost_index()
 }
 
 /// Returns how many times the applied entries since the newest snapshot have the size of one
@@ -143,7 +146,7 @@ fn intervals_in_bytes(shared: &Shared) -> u64 {
 fn regular_source(shared: &Shared) -> Source {
     let age = shared.applied_index().unwrap_or(0).saturating_sub(newest(shared).unwrap_or(0));
     let is_recent = age / 2 < shared.config.snapshot_every && intervals_in_bytes(shared) < 2;
-    if is_recent { Source::Builder } else { Source::Any }
+    if is_recent && !is_lost(shared) { Source::Builder } else { Source::Any }
 }
 
 pub(crate) fn can_build(shared: &Shared) -> bool {

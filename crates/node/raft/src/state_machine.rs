@@ -25,7 +25,7 @@ use twinkeep_storage::{LogDb, StateDb};
 use crate::blocking::blocking;
 use crate::changes::{Changes, Touched};
 use crate::codec::Applied;
-use crate::log_store::entries_synced;
+use crate::log_store::{entries_synced, read_log_id};
 use crate::replication::Replication;
 use crate::roster::Roster;
 use crate::signing::{CommandSigner, current_key};
@@ -211,10 +211,18 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
 
     async fn get_current_snapshot(&mut self) -> io::Result<Option<Snapshot>> {
         let mut newest = blocking(|| self.snapshots.newest()).map_err(io::Error::other)?;
-        // openraft stops if a follower needs a snapshot before the keeper has replaced a lost one.
-        let index = newest.as_ref().and_then(SnapshotData::last_log_id).map(|id| id.index);
-        if index < self.snapshots.lost_index() {
+        let last = |newest: &Option<SnapshotData>| newest.as_ref()?.last_log_id();
+        // The keeper may not have replaced a lost snapshot yet.
+        if last(&newest).map(|id| id.index) < self.snapshots.lost_index()
+            && !self.signer.is_sealed()
+        {
             newest = blocking(|| self.snapshots.build()).ok().flatten().or(newest);
+        }
+        let purged = self.log.purged().map(|(_, marker)| read_log_id(&marker)).transpose()?;
+        if last(&newest) < purged {
+            // It claims no more than is purged already, so it lets no further entry be purged.
+            let applied = Applied { last_log_id: purged, ..self.applied.clone() };
+            newest = Some(SnapshotData::placeholder(applied));
         }
         Ok(newest.map(SnapshotData::into_snapshot))
     }

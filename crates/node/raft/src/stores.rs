@@ -1,6 +1,5 @@
 //! A node's log, state and snapshots, checked for consistency before Raft uses them.
 
-use std::fmt;
 use std::sync::Arc;
 
 use tokio::sync::watch;
@@ -54,30 +53,6 @@ pub enum StoresError {
     /// The newest snapshot is not readable.
     #[error("the newest snapshot cannot be read")]
     Snapshot(#[from] UnusableSnapshot),
-    /// No snapshot covers all purged entries.
-    #[error(
-        "the log was purged up to entry {purged}, the newest snapshot holds {}: join as a fresh \
-         node",
-        Held(*.newest)
-    )]
-    NoSnapshot {
-        /// The last purged entry.
-        purged: u64,
-        /// The last entry of the newest snapshot, if there is one.
-        newest: Option<u64>,
-    },
-}
-
-/// Formats the last index of a snapshot for an error message.
-struct Held(Option<u64>);
-
-impl fmt::Display for Held {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self.0 {
-            Some(index) => write!(f, "entries up to {index}"),
-            None => f.write_str("nothing"),
-        }
-    }
 }
 
 /// The validated stores, wrapped for Raft.
@@ -118,7 +93,7 @@ impl Stores {
             usable.release(stored.map_or(0, u64::from_be_bytes).min(usable.applied_index()));
         });
         let snapshots = Snapshots::new(self);
-        self.check_purged(&snapshots)?;
+        self.note_lost_snapshot(&snapshots)?;
         let (applied_sender, applied_receiver) = watch::channel(applied_index);
         let changes = Arc::new(Changes::as_of(applied_index.unwrap_or(0)));
         let state_machine = StateMachine {
@@ -145,15 +120,15 @@ impl Stores {
         })
     }
 
-    /// Refuses a newest snapshot that ends before the purged part of the log does, as happens when
-    /// later snapshots are corrupt. A peer that received it would lack the entries in between, and
-    /// this log no longer has them.
-    fn check_purged(&self, snapshots: &Snapshots) -> Result<(), StoresError> {
+    /// Has the snapshot keeper replace a snapshot that was lost while the node was down. Only peers
+    /// need it: this node's state has every purged entry.
+    fn note_lost_snapshot(&self, snapshots: &Snapshots) -> Result<(), StoresError> {
         let Some((purged, _)) = self.log.purged() else { return Ok(()) };
         let newest = snapshots.newest()?.and_then(|newest| newest.last_log_id());
         let newest = newest.map(|id| id.index);
         if newest < Some(purged) {
-            return Err(StoresError::NoSnapshot { purged, newest });
+            tracing::warn!(purged, newest, "the snapshot of the purged log is lost");
+            self.snapshots.note_lost(purged);
         }
         Ok(())
     }

@@ -101,24 +101,44 @@ async fn a_cluster_of_sealed_nodes_goes_on_without_snapshots() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_purged_log_without_a_snapshot_does_not_start() {
-    let mut cluster = Cluster::five(often()).await;
-    for _ in 0..120 {
-        cluster.tick(1).await;
+async fn a_sealed_leader_starts_without_its_snapshot_and_sends_a_new_one_once_unsealed() {
+    let mut cluster = Cluster::new(often());
+    cluster.bootstrap().await;
+    while cluster.tick(1).await < 70 {}
+    until_purged(&cluster, 1, 1).await;
+    cluster.kill(1);
+    cluster.wait_stopped(1).await;
+    let folder = cluster.machines[&1].folder.join("snapshots");
+    fs::remove_dir_all(&folder).unwrap();
+    cluster.machines[&1].test_signer.is_sealed.store(true, Ordering::Relaxed);
+    cluster.start(1).await;
+    sleep(Duration::from_secs(3)).await;
+    assert_eq!(stored(&folder), None);
+
+    cluster.machines[&1].test_signer.is_sealed.store(false, Ordering::Relaxed);
+    until_stored(&folder, 70).await;
+    cluster.join(2, "b", NodeRole::Data).await;
+    let index = cluster.tick(1).await;
+    cluster.node(2).wait_applied(index, soon()).await.unwrap();
+}
+
+/// Returns the last index of the newest snapshot in a node's folder of snapshots.
+fn stored(folder: &Path) -> Option<u64> {
+    let names = fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().file_name());
+    names.filter_map(|name| name.to_str()?.split_once('-')?.0.parse().ok()).max()
+}
+
+async fn until_stored(folder: &Path, at_least: u64) {
+    let deadline = soon();
+    while stored(folder) < Some(at_least) {
+        assert!(Instant::now() < deadline, "the newest snapshot is {:?}", stored(folder));
+        sleep(Duration::from_millis(20)).await;
     }
-    snapshot_of(&cluster, 5, 60).await;
-    until_purged(&cluster, 5, 1).await;
-    cluster.kill(5);
-    cluster.wait_stopped(5).await;
-    fs::remove_dir_all(cluster.machines[&5].folder.join("snapshots")).unwrap();
-    let refused = cluster.open(5).await.err();
-    let is_refused = matches!(refused, Some(OpenError::Stores(StoresError::NoSnapshot { .. })));
-    assert!(is_refused, "{refused:?}");
 }
 
 /// The newest snapshots are corrupt and an older one is left, with a gap between it and the log.
 #[tokio::test(start_paused = true)]
-async fn a_snapshot_that_ends_below_the_purged_log_is_not_enough() {
+async fn the_witness_replaces_a_snapshot_that_ends_below_its_purged_log() {
     let mut cluster = Cluster::five(often()).await;
     for _ in 0..60 {
         cluster.tick(1).await;
@@ -139,11 +159,10 @@ async fn a_snapshot_that_ends_below_the_purged_log_is_not_enough() {
     cluster.wait_stopped(5).await;
     fs::remove_dir_all(&folder).unwrap();
     fs::rename(&aside, &folder).unwrap();
-    let Some(OpenError::Stores(error)) = cluster.open(5).await.err() else {
-        panic!("it starts");
-    };
-    let StoresError::NoSnapshot { purged, newest } = &error else { panic!("{error:?}") };
-    assert!(newest.is_some() && *newest < Some(*purged), "{error}");
+    cluster.start(5).await;
+    until_stored(&folder, old + 60).await;
+    let index = cluster.tick(1).await;
+    cluster.node(5).wait_applied(index, soon()).await.unwrap();
 }
 
 /// Copies the snapshots of a node.

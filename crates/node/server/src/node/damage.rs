@@ -59,10 +59,7 @@ pub(super) fn is_damage(cause: &(dyn std::error::Error + 'static)) -> bool {
         || cause.downcast_ref().is_some_and(state::OpenError::is_damage)
         || cause.downcast_ref().is_some_and(engine::Error::is_damage)
         || matches!(cause.downcast_ref(), Some(SnapshotError::Torn { .. }))
-        || matches!(
-            cause.downcast_ref(),
-            Some(OpenError::Stores(StoresError::NoSnapshot { .. } | StoresError::Applied(_)))
-        )
+        || matches!(cause.downcast_ref(), Some(OpenError::Stores(StoresError::Applied(_))))
 }
 
 #[cfg(test)]

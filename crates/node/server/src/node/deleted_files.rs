@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::{Context as _, ensure};
+use anyhow::Context as _;
 use tokio::time::{sleep, timeout};
 
 use super::assembly::Assembly;
@@ -21,48 +21,33 @@ pub(super) async fn detected(assembly: &Assembly) -> anyhow::Error {
     if !assembly.host.has_threads() {
         return std::future::pending().await;
     }
-    let mut had_snapshot = true;
     loop {
         sleep(INTERVAL).await;
-        let has_snapshot = match check(assembly).await {
-            Ok(has_snapshot) => has_snapshot,
-            Err(error) => return error,
-        };
-        if had_snapshot && !has_snapshot {
-            tracing::warn!(
-                "this node cannot start again until it has stored a new snapshot: do not restart \
-                 it before that, and unseal it if it is sealed"
-            );
+        if let Err(error) = check(assembly).await {
+            return error;
         }
-        had_snapshot = has_snapshot;
     }
 }
 
-/// Gives the node time to replace a snapshot that has lost a file. A sealed node cannot sign one.
+/// Gives the node time to replace a snapshot that has lost a file. A sealed node cannot sign one,
+/// and the previous release does not start without one after a rollback.
 pub(super) async fn before_sealing(assembly: &Assembly) {
     let replaced = async {
         while matches!(check(assembly).await, Ok(false)) {
             sleep(RETRY_INTERVAL).await;
         }
     };
-    // `before_exit` reports what is still missing.
     timeout(SHUTDOWN_WAIT_MAX, replaced).await.ok();
 }
 
 /// Fails if the node could not start again.
 pub(super) async fn before_exit(assembly: &Assembly) -> anyhow::Result<()> {
     let checked = timeout(SHUTDOWN_WAIT_MAX, check(assembly)).await;
-    let has_snapshot = checked.context("the data folder does not respond; check its disk")??;
-    ensure!(
-        has_snapshot,
-        "a snapshot has lost a file and was not replaced, so this node cannot start again: put \
-         back the file that the log names, heal the node, or restore a single node from a backup"
-    );
-    Ok(())
+    checked.context("the data folder does not respond; check its disk")?.map(drop)
 }
 
-/// Saves what can be saved from memory, and returns whether the node has the snapshot that its
-/// next start needs. Fails if a file is permanently lost.
+/// Saves what can be saved from memory, and returns whether the node has a snapshot of its
+/// purged entries. Fails if a file is permanently lost.
 async fn check(assembly: &Assembly) -> anyhow::Result<bool> {
     if !assembly.host.has_threads() {
         return Ok(true);

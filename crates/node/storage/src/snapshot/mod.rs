@@ -23,7 +23,6 @@ mod store;
 mod stream;
 
 use std::error::Error;
-use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
@@ -178,27 +177,12 @@ impl Snapshot {
     fn retire(&self) {
         self.retired.store(true, Ordering::Release);
     }
-
-    fn remove_folder(&self) {
-        // Rename first, to a name that the next start cleans up. Otherwise a crash would leave a
-        // half-deleted snapshot permanently.
-        let removal_path = store::removal_path(&self.folder);
-        let removed = fs::rename(&self.folder, &removal_path)
-            .and_then(|()| fs::remove_dir_all(&removal_path));
-        if let Err(error) = removed {
-            tracing::warn!(
-                %error,
-                folder = %self.folder.display(),
-                "cannot delete an old snapshot"
-            );
-        }
-    }
 }
 
 impl Drop for Snapshot {
     fn drop(&mut self) {
         if self.is_retired() {
-            self.remove_folder();
+            store::remove_folder(&self.folder);
         }
     }
 }

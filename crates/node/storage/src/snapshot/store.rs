@@ -5,6 +5,7 @@
 //! `work-inbox-<peer>/` has the chunks of an unfinished transfer, which survive a restart.
 
 use std::fs;
+use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -12,7 +13,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use parking_lot::Mutex;
 use twinkeep_core::id::ClusterId;
 
-use super::manifest::{Manifest, Signed};
+use super::manifest::{InvalidManifest, Manifest, Signed};
 use super::{MANIFEST_FILE, Snapshot, SnapshotError};
 use crate::disk::{self, IoContext};
 
@@ -29,10 +30,11 @@ pub struct SnapshotStore {
     /// Sorted by last index.
     kept: Mutex<Vec<Arc<Snapshot>>>,
     next_work_number: AtomicU64,
-    /// The highest last index of a snapshot that [`Self::check_files`] has discarded.
+    /// See [`Self::lost_index`].
     lost: Mutex<Option<u64>>,
-    /// Discarded snapshots whose folders still exist. Locked after `kept`.
-    incomplete: Mutex<Vec<Arc<Snapshot>>>,
+    /// The folders of damaged snapshots, until [`Self::check_files`] deletes them. Locked after
+    /// `kept`.
+    damaged: Mutex<Vec<PathBuf>>,
 }
 
 impl SnapshotStore {
@@ -43,7 +45,7 @@ impl SnapshotStore {
     /// [`SnapshotError::Disk`] when the folder cannot be read.
     pub fn open(root: &Path, cluster: ClusterId) -> Result<Self, SnapshotError> {
         disk::create_dir(root)?;
-        let mut kept = Vec::new();
+        let (mut kept, mut damaged) = (Vec::new(), Vec::new());
         for name in disk::names(root)? {
             let folder = root.join(&name);
             if name.starts_with(super::inbox::PREFIX) {
@@ -58,6 +60,7 @@ impl SnapshotStore {
                 Err(error) => {
                     let cause = std::error::Error::source(&error).map(ToString::to_string);
                     tracing::warn!(%error, cause, snapshot = name, "skipping an invalid snapshot");
+                    damaged.extend(is_damage(&error).then_some(folder));
                 }
             }
         }
@@ -68,7 +71,7 @@ impl SnapshotStore {
             kept: Mutex::new(kept),
             next_work_number: AtomicU64::new(0),
             lost: Mutex::new(None),
-            incomplete: Mutex::default(),
+            damaged: Mutex::new(damaged),
         };
         Ok(store)
     }
@@ -99,7 +102,7 @@ impl SnapshotStore {
     /// checkpoint's write-ahead log usually is, is created again instead.
     ///
     /// Returns whether the node still has a snapshot for its log, which is purged up to `purged`.
-    /// Until it has, a discarded snapshot keeps its other files, so that the file can be put back.
+    /// Once it has, the damaged snapshots are deleted, because they may hold deleted keys.
     #[must_use]
     pub fn check_files(&self, purged: Option<u64>) -> bool {
         for snapshot in self.kept() {
@@ -110,34 +113,31 @@ impl SnapshotStore {
             };
             kept.remove(at);
             tracing::warn!(file = %file.display(), "discarding a snapshot that has lost a file");
-            let mut lost = self.lost.lock();
-            *lost = (*lost).max(Some(snapshot.manifest().index()));
-            self.incomplete.lock().push(snapshot);
+            self.note_lost(snapshot.manifest().index());
+            self.damaged.lock().push(snapshot.folder.clone());
         }
-        if self.lost_index().is_none() {
-            return true;
-        }
-        let mut kept = self.kept.lock();
-        let mut incomplete = self.incomplete.lock();
-        // `adopt` has reused these folders for replacements with the same name.
-        incomplete.retain(|snapshot| kept.iter().all(|kept| kept.folder != snapshot.folder));
-        let covers = |kept: &[Arc<Snapshot>]| kept.last().map(|k| k.manifest().index()) >= purged;
-        if !covers(&kept) {
-            let is_back =
-                |snapshot: &mut Arc<Snapshot>| load(&snapshot.folder, self.cluster).is_ok();
-            kept.extend(incomplete.extract_if(.., is_back));
-            kept.sort_by_key(|snapshot| snapshot.manifest().index());
-        }
-        let is_covered = covers(&kept);
+        let kept = self.kept.lock();
+        let is_covered = kept.last().map(|newest| newest.manifest().index()) >= purged;
         if is_covered {
             // Not left to the last reader, because a replacement may get the same name.
-            incomplete.drain(..).for_each(|snapshot| snapshot.remove_folder());
+            for folder in self.damaged.lock().drain(..) {
+                // `adopt` may have reused the folder for such a replacement.
+                if kept.iter().all(|kept| kept.folder != folder) && folder.exists() {
+                    remove_folder(&folder);
+                }
+            }
         }
         is_covered
     }
 
-    /// Returns the highest last index of a snapshot that [`Self::check_files`] has discarded. The
-    /// log may be purged that far, so the node needs a snapshot that is at least as new.
+    /// Notes that a snapshot with the entries up to `index` is gone.
+    pub fn note_lost(&self, index: u64) {
+        let mut lost = self.lost.lock();
+        *lost = (*lost).max(Some(index));
+    }
+
+    /// Returns the highest last index of a snapshot that is gone. The log may be purged that far,
+    /// so the node needs a snapshot that is at least as new.
     #[must_use]
     pub fn lost_index(&self) -> Option<u64> {
         *self.lost.lock()
@@ -241,6 +241,16 @@ fn load(folder: &Path, cluster: ClusterId) -> Result<Snapshot, SnapshotError> {
     Ok(Snapshot::new(folder, manifest, signed))
 }
 
+/// Tells whether [`load`] found a file missing or truncated. After other errors, the snapshot may
+/// be intact.
+fn is_damage(error: &SnapshotError) -> bool {
+    match error {
+        SnapshotError::Disk(error) => error.source.kind() == ErrorKind::NotFound,
+        SnapshotError::Manifest(InvalidManifest::Torn(_) | InvalidManifest::Length { .. }) => true,
+        _ => false,
+    }
+}
+
 /// Creates a snapshot's missing empty files, and returns a file that is still missing.
 fn lost_file(snapshot: &Snapshot) -> Option<PathBuf> {
     let (folder, manifest) = (snapshot.folder(), snapshot.manifest());
@@ -254,10 +264,15 @@ fn lost_file(snapshot: &Snapshot) -> Option<PathBuf> {
     files.find(|file| disk::is_missing(file))
 }
 
-/// Returns the name that a snapshot's folder has while it is removed.
-pub(super) fn removal_path(folder: &Path) -> PathBuf {
+/// Deletes a snapshot's folder.
+pub(super) fn remove_folder(folder: &Path) {
+    // Rename first, to a name that the next start cleans up. Otherwise a crash would leave a
+    // half-deleted snapshot.
     let name = folder.file_name().unwrap_or_default().to_string_lossy();
-    folder.with_file_name(format!("{WORK_PREFIX}gone-{name}"))
+    let renamed = folder.with_file_name(format!("{WORK_PREFIX}gone-{name}"));
+    if let Err(error) = fs::rename(folder, &renamed).and_then(|()| fs::remove_dir_all(&renamed)) {
+        tracing::warn!(%error, folder = %folder.display(), "cannot delete an old snapshot");
+    }
 }
 
 /// A folder for unfinished work; removed when dropped, if it is still there.

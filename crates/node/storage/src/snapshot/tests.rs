@@ -1,4 +1,5 @@
 use std::convert::Infallible;
+use std::fs;
 use std::os::unix::fs::FileExt;
 use std::sync::Arc;
 
@@ -497,18 +498,22 @@ fn inbox_holds_only_chunks_of_one_signed_snapshot() {
 }
 
 #[test]
+fn snapshot_that_was_damaged_before_the_start_is_deleted_once_another_covers_the_log() {
+    let node = Node::filled(1, 1, 5);
+    node.build();
+    node.apply(6, 10);
+    fs::remove_file(node.build().folder().join("CURRENT")).unwrap();
+    let reopened = node.reopened();
+    assert!(!reopened.check_files(Some(6)) && node.snapshot_folders().len() == 2);
+    assert!(reopened.check_files(Some(5)) && node.snapshot_folders().len() == 1);
+}
+
+#[test]
 fn snapshot_that_the_log_needs_keeps_its_other_files_until_it_is_replaced() {
     let node = Node::filled(1, 1, 5);
-    let file = node.build().folder().join("CURRENT");
-    let contents = fs::read(&file).unwrap();
-    fs::remove_file(&file).unwrap();
+    fs::remove_file(node.build().folder().join("CURRENT")).unwrap();
     assert!(!node.snapshots.check_files(Some(5)) && node.snapshots.latest().is_none());
-    fs::write(&file, contents).unwrap();
-    node.reopened().latest().unwrap().verify().unwrap();
-    assert!(node.snapshots.check_files(Some(5)) && node.snapshots.latest().is_some());
-
-    fs::remove_file(&file).unwrap();
-    assert!(!node.snapshots.check_files(Some(5)));
+    assert_eq!(node.snapshot_folders().len(), 1);
     node.build();
     assert!(node.snapshots.check_files(Some(5)));
     assert_eq!((node.snapshots.kept().len(), node.snapshot_folders().len()), (1, 1));
