@@ -262,3 +262,20 @@ async fn retention_deletes_the_log_with_its_snapshot() {
     let names_index = |all: &Vec<String>| all.concat().contains(&format!("before/{second} "));
     until_value(|| backup.recorded("BackupLogDeletion"), names_index).await;
 }
+
+#[tokio::test]
+async fn retention_keeps_the_end_of_a_log_that_has_not_reached_the_only_snapshot() {
+    let backup = Backup::with(json!({"continuous": true, "keep": 1})).await;
+    backup.node.clock.stop();
+    backup.lead().await;
+    backup.until_shipped(backup.change()).await;
+    backup.pass(10).await;
+    backup.node.cluster.is_log_stuck.store(true, Ordering::Relaxed);
+    let (earlier, index) = (backup.recorded("BackupLogDeletion").len(), backup.change());
+    backup.node.clock.advance(Duration::from_secs(86_400));
+
+    until_value(|| backup.snapshot().unwrap(), |snapshot| snapshot.index >= index).await;
+    until_value(|| backup.recorded("BackupLogDeletion").len(), |count| *count > earlier).await;
+    let (head, objects) = (backup.record().unwrap().head.unwrap(), backup.objects());
+    assert!(objects.iter().any(|(_, last)| *last == head.last), "{head:?}: {objects:?}");
+}

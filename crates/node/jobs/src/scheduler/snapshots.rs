@@ -297,10 +297,14 @@ impl Scheduler {
         }
     }
 
-    /// Deletes the log objects that end before an index.
+    /// Deletes the log objects that end before an index, except for the end of the chain. The log
+    /// may not have reached the newest snapshot yet, and a restore reports an empty log as lost.
     async fn delete_log(&self, plan: &Plan, writer: &Writer, before: u64) -> Result<(), CallError> {
         let Some(cluster) = self.load::<ClusterRecord>() else { return Ok(()) };
         let folder = folder(&*self.ports.control.view(), &cluster)?;
+        let head = self.load::<LogBackup>().and_then(|log| log.head);
+        let head = head.filter(|head| head.incarnation == cluster.incarnation);
+        let before = head.map_or(before, |head| head.last.min(before));
         let mut count = 0;
         let result = loop {
             if let Err(error) = self.still_responsible(plan) {

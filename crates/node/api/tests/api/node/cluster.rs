@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -36,6 +36,8 @@ pub(crate) struct FakeCluster {
     pub(crate) topology: watch::Sender<Topology>,
     /// The last entry that is in neither the log nor the backlog.
     pub(crate) purged: AtomicU64,
+    /// Whether reads of the log never return.
+    pub(crate) is_log_stuck: AtomicBool,
     clock: Arc<TestClock>,
 }
 
@@ -59,6 +61,7 @@ impl FakeCluster {
             staged: Mutex::default(),
             topology: watch::Sender::new(topology),
             purged: AtomicU64::new(0),
+            is_log_stuck: AtomicBool::new(false),
             clock,
         }
     }
@@ -148,6 +151,9 @@ impl ClusterControl for FakeCluster {
     async fn read_log(&self, after: Option<u64>, _: Instant) -> Result<LogPart, ClusterError> {
         if self.custody.is_sealed() {
             return Err(ControlError::Sealed.into());
+        }
+        if self.is_log_stuck.load(Ordering::Relaxed) {
+            return std::future::pending().await;
         }
         let last = self.control.applied_index();
         let after = after.filter(|after| *after >= self.purged.load(Ordering::Relaxed));
