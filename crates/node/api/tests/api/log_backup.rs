@@ -279,3 +279,25 @@ async fn retention_keeps_the_end_of_a_log_that_has_not_reached_the_only_snapshot
     let (head, objects) = (backup.record().unwrap().head.unwrap(), backup.objects());
     assert!(objects.iter().any(|(_, last)| *last == head.last), "{head:?}: {objects:?}");
 }
+
+#[tokio::test]
+async fn forged_incarnation_is_no_failure_of_the_schedule() {
+    let backup = Backup::with(json!({"continuous": true})).await;
+    backup.lead().await;
+    let folder = backup.path(&format!("disk/snapshot-log/{CLUSTER}/incarnation-9"));
+    let object = folder.join(format!("{:020}_{:020}_{:016x}.log", 5, 5, 0));
+    fs::create_dir(&folder).unwrap();
+    let until_reported = async |is_reported: bool| {
+        backup.node.clock.advance(Duration::from_secs(300));
+        let schedule = || Backups::current(&*backup.node.control.view()).unwrap().schedule.unwrap();
+        until_value(schedule, |schedule| schedule.failure.is_some() == is_reported).await
+    };
+    // A loop of links cannot be read, so the name counts.
+    symlink(".", folder.join("loop")).unwrap();
+    fs::write(object, "forged").unwrap();
+    let failure = until_reported(true).await.failure.unwrap();
+    assert!(failure.message.contains("incarnation 9"), "{failure:?}");
+
+    fs::remove_file(folder.join("loop")).unwrap();
+    until_reported(false).await;
+}

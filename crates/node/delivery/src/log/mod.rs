@@ -4,6 +4,7 @@
 //! Each object names the hash of the previous one. A new leader repeats the entries since the last
 //! replicated position, so the objects form a tree whose branches hold the same committed entries.
 
+mod authenticity;
 mod chain;
 mod history;
 mod name;
@@ -14,6 +15,7 @@ mod verify;
 #[cfg(test)]
 mod tests;
 
+pub(crate) use self::authenticity::is_authentic;
 pub use self::chain::{Chain, Finding, Scan, Stored};
 pub use self::name::Folder;
 pub(crate) use self::name::{Name, cluster_folder};

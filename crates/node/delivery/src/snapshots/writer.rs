@@ -11,6 +11,7 @@ use ring::digest::{Context, SHA256};
 use tokio::runtime::{Builder, Handle};
 use tokio::sync::{Semaphore, oneshot};
 use tokio::time::timeout;
+use twinkeep_audit::signed::PublicKey;
 use twinkeep_core::id::{ClusterId, DestinationId};
 use twinkeep_outbound::Guard;
 
@@ -226,6 +227,28 @@ impl Writer {
     pub async fn log_ends(&self, folder: Folder, from: u64) -> Result<Vec<Reference>, BucketError> {
         let bucket = Arc::clone(&self.bucket);
         self.worker.run(async move { survey::log_ends(&bucket, folder, from).await }).await
+    }
+
+    /// Tells whether one of `keys` has signed a receipt of an incarnation, or an object of its log
+    /// if it `has_log`. Only a few objects are read.
+    ///
+    /// # Errors
+    /// When the bucket cannot be read.
+    pub async fn is_authentic(
+        &self,
+        catalog: Arc<Catalog>,
+        folder: Folder,
+        has_log: bool,
+        keys: Vec<PublicKey>,
+    ) -> Result<bool, BucketError> {
+        let bucket = Arc::clone(&self.bucket);
+        let check = async move {
+            if has_log {
+                bucket.checked(&folder.to_string()).await?;
+            }
+            log::is_authentic(&bucket, &catalog, folder, has_log, &keys).await
+        };
+        self.worker.run(check).await
     }
 
     /// Uploads a receipt. Repeating this is safe, also on a write-once bucket.

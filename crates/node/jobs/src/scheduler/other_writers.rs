@@ -1,16 +1,20 @@
 //! Notices another incarnation that writes to the backup's bucket (ADR 113).
 //!
 //! The leader reports it as a failure of the schedule, which `status`, `doctor`, the console and an
-//! alert show. The backup goes on. Names in a bucket are not authenticated, so they only warn.
+//! alert show. The backup goes on. An equal or higher incarnation is reported for as long as
+//! its objects exist, so one of this cluster's audit keys must have signed one of them.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::{sleep, timeout};
 use twinkeep_api::maintenance::folder;
+use twinkeep_audit::signed::PublicKey;
 use twinkeep_core::backup::{BackupEdit, Failure, Plan, Schedule};
 use twinkeep_core::id::Incarnation;
-use twinkeep_core::record::ClusterRecord;
+use twinkeep_core::record::{ClusterRecord, RestoreHistory};
+use twinkeep_core::root::RootRotationRecord;
 use twinkeep_delivery::log::Folder;
 use twinkeep_delivery::receipts::Reference;
 use twinkeep_pipeline::error::CallError;
@@ -106,7 +110,7 @@ impl Scheduler {
     ) -> Result<Vec<(Folder, u64)>, CallError> {
         let own = folder(&*self.ports.control.view(), cluster)?;
         let writer = self.open_bucket(plan).await?;
-        let catalog = writer.catalog(cluster.id).await?;
+        let catalog = Arc::new(writer.catalog(cluster.id).await?);
         // Without continuous backup, the credential need not reach the logs.
         let logs = writer.log_folders(cluster.id).await.unwrap_or_default();
         let mut others = catalog.folders();
@@ -114,6 +118,16 @@ impl Scheduler {
         others.remove(&own);
         let mut listed = Vec::new();
         for other in others {
+            if other.incarnation >= own.incarnation {
+                let (has_log, keys) = (logs.contains(&other), self.audit_keys()?);
+                // If the credential may not read, the names are all the evidence that there is.
+                if let Ok(false) =
+                    writer.is_authentic(Arc::clone(&catalog), other, has_log, keys).await
+                {
+                    tracing::warn!(%other, "ignoring backup objects that no known key has signed");
+                    continue;
+                }
+            }
             let mut last = catalog.uncovered_from(other).max(writers.reach(other));
             if other.incarnation < own.incarnation && logs.contains(&other) {
                 let ends = writer.log_ends(other, last).await?;
@@ -122,6 +136,17 @@ impl Scheduler {
             listed.push((other, last));
         }
         Ok(listed)
+    }
+
+    /// Returns every audit key that this cluster has had, or has seen in a restore.
+    fn audit_keys(&self) -> Result<Vec<PublicKey>, CallError> {
+        // The node was sealed.
+        let (current, _) = self.ports.custody.sign(&[]).ok_or(CallError::ConcurrentChange)?;
+        let rotations = RootRotationRecord::history(&*self.ports.control.view())?;
+        let former = rotations.iter().map(|rotation| rotation.keys.former_audit_key);
+        let abandoned = self.load::<RestoreHistory>().unwrap_or_default().audit_keys;
+        let others = former.chain(abandoned.iter().map(|key| **key));
+        Ok(others.map(PublicKey).chain([current]).collect())
     }
 
     /// Records or clears the failure. A failed snapshot is more urgent, and is left as it is.

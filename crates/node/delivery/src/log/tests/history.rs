@@ -304,3 +304,25 @@ proptest! {
         prop_assert_eq!(Receipt::open(&bytes), Ok((receipt, Key(1).public())));
     }
 }
+
+#[tokio::test]
+async fn incarnation_is_authentic_only_with_an_object_of_a_trusted_key() {
+    let directory = Directory::with(&[]);
+    let writer = Writer::open(directory.access(), directory.guard()).await.unwrap();
+    let folder = |number| Folder { incarnation: Incarnation::new(number).unwrap(), ..FOLDER };
+    let is_authentic = async |number, key: Key| {
+        let catalog = Arc::new(writer.catalog(FOLDER.cluster).await.unwrap());
+        writer.is_authentic(catalog, folder(number), true, vec![key.public()]).await.unwrap()
+    };
+    let [_, saved] = Leader::new(&directory, folder(2)).save(receipt(folder(2), 10));
+    let shipped = Leader::new(&directory, folder(3)).ship(10);
+    for number in [2, 3] {
+        assert!(is_authentic(number, Key(1)).await && !is_authentic(number, Key(2)).await);
+    }
+
+    for (path, number) in [(saved, 2), (shipped, 3)] {
+        let renamed = path.replace(&format!("incarnation-{number}"), "incarnation-9");
+        directory.write(&renamed, &std::fs::read(directory.path(&path)).unwrap());
+    }
+    assert!(!is_authentic(9, Key(1)).await, "a copy under another name proves nothing");
+}
