@@ -63,3 +63,25 @@ async fn restore_after_a_cancelled_move_needs_a_choice() -> anyhow::Result<()> {
     incident.run(&incident.backup().restore_command(&format!("{FIRST_BUNDLE} --rehearsal")))?;
     incident.backup().verify("--all").map(drop)
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn restore_needs_a_choice_if_the_old_host_left_without_another_write() -> anyhow::Result<()> {
+    let mut incident = Incident::on_one_node().await?;
+    let old = incident.stop()?.snapshot;
+    incident.keep_old_host()?;
+    incident.restore("")?;
+    incident.resume()?;
+    incident.stop()?;
+
+    incident.start_old_host()?;
+    incident.run("a1 backup schedule set --bucket file://$PWD/buckets/other --replace")?;
+    incident.cluster.kill(incident.cluster.nodes())?;
+    let rehearsal = incident.backup().restore_command(&format!("{FIRST_BUNDLE} --rehearsal"));
+    incident.cluster.fails(&rehearsal, 1, "stopped using this location")?;
+
+    incident.restore(&format!("--name {old}"))?;
+    incident.resume()?;
+    // The marker is older than this restore.
+    incident.run(&incident.backup().restore_command(&format!("{FIRST_BUNDLE} --rehearsal")))?;
+    incident.backup().verify("--all").map(drop)
+}

@@ -301,3 +301,20 @@ async fn forged_incarnation_is_no_failure_of_the_schedule() {
     fs::remove_file(folder.join("loop")).unwrap();
     until_reported(false).await;
 }
+
+#[tokio::test]
+async fn leaving_a_bucket_is_marked_only_if_a_later_incarnation_has_used_it() {
+    for (incarnation, markers) in [(1, 0), (2, 1)] {
+        let backup = Backup::with(json!({})).await;
+        let name = format!("20270115T080000Z_incarnation-{incarnation}_index-42.snapshot");
+        let folder = backup.path(&format!("disk/snapshots/{CLUSTER}"));
+        fs::create_dir_all(&folder).unwrap();
+        fs::write(folder.join(name), "snapshot").unwrap();
+        let marked = || backup.names(&format!("snapshots/{CLUSTER}/departures")).len();
+        backup.node.ok("operator", SET, json!({"keep": 40})).await;
+        assert_eq!(marked(), 0);
+        let other = format!("file://{}", backup.path("other").display());
+        backup.node.ok("operator", SET, json!({"bucket": other, "replace": true})).await;
+        assert_eq!(marked(), markers);
+    }
+}

@@ -9,7 +9,7 @@ use twinkeep_core::id::ClusterId;
 use super::Name;
 use crate::bucket::{Bucket, BucketError, explain, text};
 use crate::log::Folder;
-use crate::snapshots::{self, Stored};
+use crate::snapshots::{self, Departure, Stored};
 
 /// Most objects that are listed: 100,000 snapshots with their receipts.
 const LISTED_MAX: usize = 200_000;
@@ -21,6 +21,8 @@ pub struct Catalog {
     pub snapshots: Vec<Stored>,
     /// Names and sizes.
     pub receipts: BTreeMap<Name, u64>,
+    /// When incarnations stopped using this location.
+    pub departures: Vec<Departure>,
 }
 
 impl Catalog {
@@ -40,6 +42,7 @@ impl Catalog {
             let (path, bytes) = (object.location.as_ref(), object.size);
             found.snapshots.extend(snapshots::Name::parse(path).map(|name| Stored { name, bytes }));
             found.receipts.extend(Name::parse(path).map(|name| (name, bytes)));
+            found.departures.extend(Departure::parse(path));
         }
         Err(text(format!("{folder} has more than {LISTED_MAX} objects; delete or move older ones")))
     }

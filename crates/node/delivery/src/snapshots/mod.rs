@@ -1,6 +1,7 @@
 //! Saved snapshots in a bucket. A node writes them with a [`Writer`]; [`list`] and [`read`] need no
 //! cluster.
 
+mod departure;
 mod name;
 mod writer;
 
@@ -14,6 +15,7 @@ use object_store::path::Path;
 use ring::digest::{Context, SHA256};
 use twinkeep_core::id::ClusterId;
 
+pub use self::departure::Departure;
 pub use self::name::Name;
 pub(crate) use self::name::{ROOT, folder};
 pub use self::writer::Writer;

@@ -15,7 +15,7 @@ use twinkeep_audit::signed::PublicKey;
 use twinkeep_core::id::{ClusterId, DestinationId};
 use twinkeep_outbound::Guard;
 
-use super::{Name, PART_BYTES, Stored, finish_hash, name};
+use super::{Departure, Name, PART_BYTES, Stored, finish_hash, name};
 use crate::bucket::{Access, Bucket, BucketError, REQUEST_MAX, explain, text};
 use crate::log::{self, Folder, Object};
 use crate::receipts::{self, Catalog, Reference, survey};
@@ -261,6 +261,15 @@ impl Writer {
         bytes: Vec<u8>,
     ) -> Result<(), BucketError> {
         self.put_once(name.path(), bytes.into()).await
+    }
+
+    /// Marks that an incarnation stops using this bucket.
+    ///
+    /// # Errors
+    /// When the bucket refuses.
+    pub async fn put_departure(&self, departure: Departure) -> Result<(), BucketError> {
+        let content = "This incarnation of the cluster stopped using this location.\n";
+        self.put_once(departure.path(), content.into()).await
     }
 
     /// Deletes a receipt.

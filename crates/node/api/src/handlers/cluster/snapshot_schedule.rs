@@ -1,7 +1,9 @@
 //! SetSnapshotSchedule, GetSnapshotSchedule and DisableSnapshotSchedule.
 
 use std::sync::Arc;
+use std::time::Duration;
 
+use tokio::time::{Instant, timeout};
 use twinkeep_core::audit::Bucket;
 use twinkeep_core::backup::{BackupChange, BackupEdit, Backups, LogBackup, Plan, Schedule};
 use twinkeep_core::defaults;
@@ -9,7 +11,7 @@ use twinkeep_core::id::DestinationId;
 use twinkeep_core::record::{ClusterRecord, Record as _};
 use twinkeep_core::rules::{BucketOwner, check_overlap};
 use twinkeep_delivery::Access;
-use twinkeep_delivery::snapshots::Writer;
+use twinkeep_delivery::snapshots::{Departure, Writer};
 use twinkeep_envelope::SecretBytes;
 use twinkeep_pipeline::error::{CallError, Invalid};
 use twinkeep_pipeline::{AdmittedCall, Handle, operation as op};
@@ -21,6 +23,9 @@ use crate::handlers::bucket::{self, Requested, TEST_MAX};
 use crate::handlers::convert::durability;
 use crate::handlers::material::random_id;
 use crate::handlers::removal;
+
+/// Longest time for which the earlier bucket delays a change of the schedule.
+const DEPARTURE_MAX: Duration = Duration::from_secs(6);
 
 impl Cluster {
     pub(super) fn backups(&self) -> Result<Backups, CallError> {
@@ -49,6 +54,37 @@ impl Cluster {
             last_error_unix_ms: schedule.failure.as_ref().map_or(0, |last| last.at_ms),
             last_error: schedule.failure.map(|last| last.message).unwrap_or_default(),
         }))
+    }
+
+    /// Leaves a [`Departure`] in the schedule's bucket. A failure does not stop the change, because
+    /// a broken bucket is a common reason to leave.
+    async fn mark_departure(&self, call: &AdmittedCall) -> Result<(), CallError> {
+        // A paused schedule may be a rehearsal's, which must not write to production's bucket.
+        let Some(schedule) = self.backups()?.schedule.filter(|one| !one.is_paused) else {
+            return Ok(());
+        };
+        let left = Instant::from_std(call.deadline()).saturating_duration_since(Instant::now());
+        let limit = DEPARTURE_MAX.min(left / 2);
+        let marked = timeout(limit, Box::pin(self.put_departure(&schedule.plan, limit / 2))).await;
+        if !matches!(marked, Ok(Ok(()))) {
+            tracing::warn!(?marked, "cannot mark the earlier backup location as no longer used");
+        }
+        Ok(())
+    }
+
+    /// Writes the marker, unless a listing shows that no later incarnation has used the bucket.
+    async fn put_departure(&self, plan: &Plan, listing_max: Duration) -> Result<(), CallError> {
+        let ClusterRecord { id: cluster, incarnation, .. } = self.changes.cluster()?;
+        let (control, custody) = (self.changes.control(), self.changes.custody());
+        let access = bucket::stored(&*control.view(), custody, plan.credential, &plan.bucket)?;
+        let writer = Writer::open(access, Arc::clone(&self.outbound)).await?;
+        if let Ok(Ok(listed)) = timeout(listing_max, writer.list(cluster)).await
+            && listed.iter().all(|stored| stored.name.incarnation <= incarnation)
+        {
+            return Ok(());
+        }
+        let departure = Departure { cluster, incarnation, at_ms: self.clock.unix_ms() };
+        Ok(writer.put_departure(departure).await?)
     }
 
     /// Returns the current plan, and that plan with the settings that the request gives.
@@ -152,6 +188,9 @@ impl Handle<op::SetSnapshotSchedule> for Cluster {
         if request.validate_only {
             return Ok(v1::SetSnapshotScheduleResponse::default());
         }
+        if before.as_ref().is_some_and(|before| before.bucket.url != plan.bucket.url) {
+            self.mark_departure(call).await?;
+        }
         let command = || {
             let Backups { schedule, revision } = self.backups()?;
             // Settings that the request leaves out must not undo another operator's change.
@@ -192,6 +231,7 @@ impl Handle<op::DisableSnapshotSchedule> for Cluster {
     ) -> Result<v1::DisableSnapshotScheduleResponse, CallError> {
         call.on_cluster()?;
         let token = self.changes.token(call, request)?;
+        self.mark_departure(call).await?;
         let command = || {
             Ok(BackupChange { edit: BackupEdit::Disable, expected: self.backups()?.revision }
                 .into())

@@ -1,8 +1,11 @@
 //! Finds the incarnations that went on after a restore had left them behind, such as the old host
 //! of a move that was cancelled. Only the operator can choose between them (ADR 113).
 
+use twinkeep_core::id::Incarnation;
 use twinkeep_core::record::{Record as _, RecoveryRecord, RestoreHistory, RestoreRecord};
+use twinkeep_delivery::snapshots::Departure;
 
+use super::catalog::Catalog;
 use super::report::time;
 use super::source::{Base, Replayed};
 
@@ -28,6 +31,36 @@ pub(super) fn find<'a>(
         is_earlier && Some(index) > seen && (has_read_log || at_ms > restored_ms)
     };
     Ok(others.iter().filter(is_rival).collect())
+}
+
+/// Returns the refusal if an incarnation that the base's restore replaced was running afterwards,
+/// and has left for another location. Its later writes are not in this bucket.
+pub(super) fn departed(
+    base: &Base<'_>,
+    departures: &[Departure],
+    skipped: &[Incarnation],
+    catalog: &Catalog,
+) -> anyhow::Result<Option<String>> {
+    let Some(restore) = RestoreRecord::load(&base.state.latest(), &())? else { return Ok(None) };
+    let is_rival = |one: &&Departure| {
+        one.incarnation < restore.begins
+            && one.at_ms > restore.at_ms
+            && !skipped.contains(&one.incarnation)
+    };
+    let last = departures.iter().filter(is_rival).max_by_key(|one| one.at_ms);
+    Ok(last.map(|&Departure { incarnation, at_ms, .. }| {
+        let its_last = catalog.names().filter(|name| name.incarnation == incarnation).max();
+        let choices = [base.name].into_iter().chain(its_last);
+        let choices =
+            choices.map(|name| format!("incarnation {}: pass --name {name}", name.incarnation));
+        format!(
+            "the bucket has several histories: incarnation {incarnation} ran again after a restore \
+             had replaced it, and stopped using this location at {}. Restore from its current \
+             location, or choose one of the histories here:\n{}",
+            time(at_ms),
+            Vec::from_iter(choices).join("\n")
+        )
+    }))
 }
 
 /// Describes each history, with the flag that selects it. `own` is the end of the base's history.

@@ -96,8 +96,12 @@ impl BucketArgs {
                 return self.build_up_to(running, source, catalog);
             }
             choice = match rivals[..] {
-                // Its incarnation may have been unreadable.
-                [] => catalog.later_snapshot().filter(|_| until == Until::End),
+                [] => {
+                    let departures = source.departures(catalog.cluster())?;
+                    rivals::departed(&base, departures, &self.skipped, catalog)?
+                        // That snapshot's incarnation may have been unreadable.
+                        .or_else(|| catalog.later_snapshot().filter(|_| until == Until::End))
+                }
                 _ => Some(rivals::refusal(&base, own, &rivals)),
             };
         }

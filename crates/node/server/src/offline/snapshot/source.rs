@@ -19,7 +19,7 @@ use twinkeep_core::clock::{UnixMs, now_ms};
 use twinkeep_core::id::{ClusterId, Epoch, NodeId};
 use twinkeep_core::record::{ClusterVersion, Record as _, RestoreRecord};
 use twinkeep_delivery::log::{self, Chain, Finding, Folder, Scan};
-use twinkeep_delivery::snapshots::{self, Name, Stored};
+use twinkeep_delivery::snapshots::{self, Departure, Name, Stored};
 use twinkeep_delivery::{Access, Bucket, receipts};
 use twinkeep_envelope::OpenKey;
 use twinkeep_keyring::CommandVerifier;
@@ -110,6 +110,10 @@ impl<'a> Source<'a> {
     /// Returns the receipts of incarnations whose newest snapshot is gone.
     pub(super) fn lost(&self, cluster: ClusterId) -> anyhow::Result<Vec<receipts::Name>> {
         Ok(self.receipts(cluster)?.lost())
+    }
+
+    pub(super) fn departures(&self, cluster: ClusterId) -> anyhow::Result<&[Departure]> {
+        Ok(&self.receipts(cluster)?.departures)
     }
 
     fn receipts(&self, cluster: ClusterId) -> anyhow::Result<&receipts::Catalog> {
