@@ -92,8 +92,6 @@ pub(crate) struct Snapshots {
     building: Mutex<()>,
     /// Locked while a peer's snapshot arrives. Tells whether one did since the last clean-up.
     inboxes: Mutex<BTreeMap<u64, Arc<tokio::sync::Mutex<bool>>>>,
-    /// The last entry of the snapshot that each peer has begun to send.
-    incoming: Mutex<BTreeMap<u64, u64>>,
 }
 
 impl Snapshots {
@@ -113,8 +111,8 @@ impl Snapshots {
         signer: Arc<dyn CommandSigner>,
         verifier: Arc<dyn SignatureVerifier>,
     ) -> Self {
-        let (building, inboxes, incoming) = Default::default();
-        Self { store, state, me, genesis_key, signer, verifier, building, inboxes, incoming }
+        let (building, inboxes) = Default::default();
+        Self { store, state, me, genesis_key, signer, verifier, building, inboxes }
     }
 
     /// Returns the newest snapshot that is not beyond the state.
@@ -236,7 +234,6 @@ impl Snapshots {
         let inbox =
             self.store.inbox(permit.peer, signed, |m, bytes, s| self.verify(m, bytes, s))?;
         *permit.was_used = true;
-        self.incoming.lock().insert(permit.peer, inbox.manifest().index());
         let applied = Applied::decode(inbox.manifest().meta())?;
         Ok(Incoming { snapshots: self, inbox, applied })
     }
@@ -244,12 +241,7 @@ impl Snapshots {
     /// Deletes the unfinished transfers of snapshots that end before an entry, even if they are
     /// running. The witness could otherwise keep deleted key material here.
     pub(crate) fn discard_inboxes_before(&self, index: u64) -> Result<(), UnusableSnapshot> {
-        let incoming = self.incoming.lock().clone();
-        for (peer, last) in incoming.into_iter().filter(|(_, last)| *last < index) {
-            self.store.discard_inbox(peer)?;
-            self.incoming.lock().retain(|other, its| (*other, *its) != (peer, last));
-        }
-        Ok(())
+        Ok(self.store.discard_inboxes_before(index)?)
     }
 
     /// Deletes the unfinished transfers that were not continued since the previous call. They may

@@ -346,7 +346,7 @@ async fn unfinished_snapshot_from_the_witness_does_not_outlast_an_erasure() {
 
     use crate::erasure::{apply, create, delete};
     let erasure_deadline = std::time::Duration::from_secs(4);
-    let cluster = Cluster::five(twinkeep_raft::Config { erasure_deadline, ..config() }).await;
+    let mut cluster = Cluster::five(twinkeep_raft::Config { erasure_deadline, ..config() }).await;
     apply(&cluster, vec![create_instance("main", INSTANCE), create_key(1), create("s", 1)]).await;
     let snapshot = cluster.node(1).take_snapshot(soon()).await.unwrap();
     let to = follower(&cluster);
@@ -369,7 +369,9 @@ async fn unfinished_snapshot_from_the_witness_does_not_outlast_an_erasure() {
     let starts = Bytes::copy_from_slice(refusal.details());
     client.install_snapshot(all_but_one_chunk(starts)).await.unwrap_err();
     let inbox = cluster.machines[&to].folder.join("snapshots/work-inbox-5");
-    assert!(inbox.read_dir().unwrap().next().is_some());
+    cluster.kill(to);
+    cluster.start(to).await;
+    assert!(inbox.read_dir().unwrap().count() > 1);
     apply(&cluster, vec![delete("s", [1; 16])]).await;
     tokio::time::sleep(erasure_deadline).await;
     assert!(!inbox.exists());

@@ -2,7 +2,7 @@
 //!
 //! `work-inbox-<peer>/` has one file for each chunk, named by its digest. A chunk is therefore also
 //! useful for the peer's next snapshot, and after a restart. Nothing here is synced: each chunk is
-//! verified again when the snapshot is assembled.
+//! verified again when the snapshot is assembled. The file `index` has the snapshot's last index.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -15,6 +15,7 @@ use crate::disk::{self, IoContext};
 
 /// Begins like a work folder's name, so that the previous release deletes an inbox after a rollback.
 pub(super) const PREFIX: &str = "work-inbox-";
+const INDEX_FILE: &str = "index";
 
 /// A snapshot that a peer is sending. The caller opens only one at a time for each peer.
 pub struct Inbox<'a> {
@@ -59,11 +60,13 @@ impl SnapshotStore {
         fs::create_dir_all(&folder).at("create", &folder)?;
         let needed = numbers(&manifest);
         for name in disk::names(&folder)? {
-            if digest_in(&name).is_none_or(|digest| !needed.contains_key(&digest)) {
+            let is_needed = digest_in(&name).is_some_and(|digest| needed.contains_key(&digest));
+            if !is_needed && name != INDEX_FILE {
                 let path = folder.join(name);
                 fs::remove_file(&path).at("remove", &path)?;
             }
         }
+        write(&folder.join(INDEX_FILE), &manifest.index().to_be_bytes())?;
         let in_base = base.as_ref().map(|base| numbers(base.manifest())).unwrap_or_default();
         Ok(Inbox { store: self, folder, manifest, signed, base, in_base })
     }
@@ -83,6 +86,20 @@ impl SnapshotStore {
     /// [`SnapshotError::Disk`] when files may remain.
     pub fn discard_inbox(&self, peer: u64) -> Result<(), SnapshotError> {
         remove(&self.inbox_folder(peer))
+    }
+
+    /// Deletes the inboxes whose snapshot ends before an entry, or is unknown after a power cut.
+    ///
+    /// # Errors
+    /// As [`Self::discard_inbox`].
+    pub fn discard_inboxes_before(&self, index: u64) -> Result<(), SnapshotError> {
+        for folder in self.inboxes()?.into_iter().map(|peer| self.inbox_folder(peer)) {
+            let stored = disk::read_if_exists(&folder.join(INDEX_FILE))?.unwrap_or_default();
+            if stored.try_into().map_or(0, u64::from_be_bytes) < index {
+                remove(&folder)?;
+            }
+        }
+        Ok(())
     }
 
     fn inbox_folder(&self, peer: u64) -> PathBuf {
@@ -105,9 +122,7 @@ impl Inbox<'_> {
         let at = self.manifest.chunk(number).filter(|at| at.matches(chunk));
         let at = at.ok_or_else(|| self.signed.torn(&self.manifest, number))?;
         if !self.in_base.contains_key(at.digest) {
-            let (partial, path) = (self.folder.join("partial"), path(&self.folder, at.digest));
-            fs::write(&partial, chunk).at("write", &partial)?;
-            fs::rename(&partial, &path).at("rename", &partial)?;
+            write(&path(&self.folder, at.digest), chunk)?;
         }
         Ok(())
     }
@@ -151,6 +166,13 @@ impl Inbox<'_> {
         }
         is_intact
     }
+}
+
+/// Writes a file so that no reader sees a part of it.
+fn write(path: &Path, contents: &[u8]) -> Result<(), SnapshotError> {
+    let partial = path.with_file_name("partial");
+    fs::write(&partial, contents).at("write", &partial)?;
+    Ok(fs::rename(&partial, path).at("rename", &partial)?)
 }
 
 fn remove(folder: &Path) -> Result<(), SnapshotError> {

@@ -485,6 +485,23 @@ fn chunks_that_a_power_cut_damaged_are_sent_again() {
 }
 
 #[test]
+fn erasure_after_a_restart_keeps_an_inbox_only_if_its_snapshot_is_known_to_be_newer() {
+    let (from, to) = (Node::filled(1, 1, 10), Node::new(1, 2));
+    let built = from.build();
+    let index = built.manifest().index();
+    let is_kept_by = |erasure| {
+        let store = to.reopened();
+        store.discard_inboxes_before(erasure).unwrap();
+        store.inboxes().unwrap() == [1]
+    };
+    assert!(send(&built, &to.snapshots, 2).1.is_err());
+    assert!(is_kept_by(index) && !is_kept_by(index + 1));
+    assert!(send(&built, &to.snapshots, 2).1.is_err());
+    fs::write(to.snapshots.root().join("work-inbox-1/index"), b"").unwrap();
+    assert!(!is_kept_by(index));
+}
+
+#[test]
 fn inbox_holds_only_chunks_of_one_signed_snapshot() {
     let (nodes, to) = ([Node::filled(1, 1, 10), Node::filled(1, 3, 20)], Node::new(1, 2));
     let [one, other] = nodes.each_ref().map(Node::build);
