@@ -111,11 +111,12 @@ impl Shared {
             timing.last_resort()
         } else if self.own_zone().is_some_and(|zone| leadership.is_drained(&zone)) {
             timing.failover
-        } else if self.role == NodeRole::Data && self.signer.is_sealed() {
-            round
         } else {
             Duration::ZERO
         };
+        // Of the nodes that defer equally, the unsealed ones go first.
+        let is_sealed = self.role == NodeRole::Data && self.signer.is_sealed();
+        let deferral = if is_sealed { deferral + round } else { deferral };
         let expired = self.election.expires_at().map_or(unable_at, |at| at.max(unable_at));
         // Nodes with faster disks go first.
         let handicap = HANDICAP_MAX.min(self.disk_history.lock().latest / 2);

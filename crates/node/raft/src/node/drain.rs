@@ -52,7 +52,7 @@ impl Shared {
         let ready = async {
             while self.ask_applied(successor, applied, Stored::InMemory).await.is_none() {
                 // All nodes may be stopping together.
-                if !self.candidates().iter().any(|c| c.node == successor && c.is_ready()) {
+                if !self.candidates().iter().any(|c| c.node == successor && c.can_take_over()) {
                     return false;
                 }
                 sleep(READY_RETRY).await;

@@ -1,4 +1,5 @@
-//! Leader placement: keeps leadership out of a drained zone and returns it to the preferred zone.
+//! Leader placement: keeps leadership off sealed nodes and out of a drained zone, and returns it to
+//! the preferred zone.
 //!
 //! Leadership moves only by transfer, to a data node that has the log and responds. The election
 //! timeout is the same in all zones: a shorter one would disrupt healthy leaders.
@@ -16,7 +17,7 @@ use twinkeep_core::topology::{NodeRole, Standing};
 use super::Shared;
 use crate::observe::{observe, while_learner};
 use crate::replication::Applied;
-use crate::zones::{Candidate, FailBack, Observation, Progress, ready};
+use crate::zones::{Candidate, FailBack, Observation, Progress, ready, unsealed_successor};
 
 /// How often a data node compares the current leader with the desired placement.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -53,14 +54,15 @@ impl Shared {
                 if !self.transfer(successor, why).await {
                     fail_back.failed();
                 }
+            } else if self.signer.is_sealed() && self.leads() && !self.is_removed() {
+                if let Some(successor) = unsealed_successor(&self.candidates(), &leadership) {
+                    self.transfer(successor, "this node is sealed").await;
+                }
             } else if is_drained && self.leads() {
                 let successor = ready(&self.candidates(), |zone| !leadership.is_drained(zone));
                 if let Some(successor) = successor {
                     self.transfer(successor, "this zone is drained").await;
                 }
-            } else if self.signer.is_sealed() && !self.is_removed() {
-                // It can sign neither modes nor the time.
-                self.transfer_if_ready("this node is sealed").await;
             }
         }
     }

@@ -43,8 +43,13 @@ impl Candidate {
     }
 
     /// Returns whether it can take over immediately.
+    pub(crate) fn can_take_over(&self) -> bool {
+        !self.is_sealed && self.is_responsive() && self.keeps_up && self.behind <= LAG_MAX
+    }
+
+    /// Returns whether it can take over immediately, and may replace a working leader.
     pub(crate) fn is_ready(&self) -> bool {
-        !self.is_sealed && self.is_responsive() && self.is_well() && self.behind <= LAG_MAX
+        self.can_take_over() && !self.is_on_probation
     }
 
     fn is_well(&self) -> bool {
@@ -79,6 +84,14 @@ pub(crate) fn successor(
 pub(crate) fn ready(candidates: &[Candidate], may_lead: impl Fn(&ZoneName) -> bool) -> Option<u64> {
     let ready = candidates.iter().filter(|c| c.is_ready() && may_lead(&c.zone));
     ready.min_by_key(|candidate| candidate.behind).map(|candidate| candidate.node)
+}
+
+/// Chooses the successor of a sealed leader. That leader can sign no mode, marker or time, so even
+/// a node on probation or in a drained zone is better.
+pub(crate) fn unsealed_successor(candidates: &[Candidate], leadership: &Leadership) -> Option<u64> {
+    let able = candidates.iter().filter(|candidate| candidate.can_take_over());
+    let best = able.min_by_key(|c| (c.is_on_probation, leadership.is_drained(&c.zone), c.behind));
+    best.map(|candidate| candidate.node)
 }
 
 /// Decides when leadership returns to the preferred zone. Every data node tracks this, so that the
@@ -256,6 +269,18 @@ mod tests {
             spoil(&mut candidates[2]);
             assert_eq!(in_b(&candidates), None);
         }
+    }
+
+    #[test]
+    fn sealed_leader_falls_back_to_a_drained_zone_and_then_to_a_node_on_probation() {
+        let leadership = Leadership { preferred: None, drained: Some(zone("a")) };
+        let mut candidates = three();
+        candidates[1].is_on_probation = true;
+        for (best, position) in [(4, 2), (2, 0), (3, 1)] {
+            assert_eq!(unsealed_successor(&candidates, &leadership), Some(best));
+            candidates[position].is_sealed = true;
+        }
+        assert_eq!(unsealed_successor(&candidates, &leadership), None);
     }
 
     /// Polls a [`FailBack`] on every tick.

@@ -24,7 +24,9 @@ use twinkeep_core::name::ZoneName;
 use twinkeep_core::topology::NodeRole;
 
 pub use durability::{DurabilityStatus, complete_zones, evaluate_durability};
-pub(crate) use leadership::{Candidate, FailBack, Observation, ready, successor};
+pub(crate) use leadership::{
+    Candidate, FailBack, Observation, ready, successor, unsealed_successor,
+};
 pub(crate) use mode::{Change, ModeMonitor};
 pub(crate) use probation::Probation;
 pub use progress::Progress;

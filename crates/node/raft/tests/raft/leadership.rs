@@ -37,7 +37,12 @@ async fn in_sync(config: Config) -> Cluster {
 }
 
 /// Sets the preferred and the drained zone.
-async fn set(cluster: &Cluster, through: u64, preferred: Option<&str>, drained: Option<&str>) {
+pub(crate) async fn set(
+    cluster: &Cluster,
+    through: u64,
+    preferred: Option<&str>,
+    drained: Option<&str>,
+) {
     let name = |zone: &str| zone.parse().unwrap();
     let to = Leadership { preferred: preferred.map(name), drained: drained.map(name) };
     let expected = cluster.running[&through]
@@ -97,6 +102,19 @@ async fn drained_zone_hands_over_and_leads_again_only_when_nobody_else_can() {
     }
     led_by(&cluster, &left).await;
     write(&cluster, drained[0]).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn unsealed_node_of_a_drained_zone_is_elected_before_a_sealed_one() {
+    let mut cluster = in_sync(config()).await;
+    set(&cluster, 1, None, Some("zone-a")).await;
+    led_by(&cluster, &[3, 4]).await;
+    sleep(Duration::from_secs(1)).await;
+    // Node 1 would have the first turn.
+    cluster.seal(1);
+    cluster.kill(3);
+    cluster.kill(4);
+    assert_eq!(cluster.leader_among(&[1, 2]).await, 2);
 }
 
 /// Such a leader would accept no writes and not transfer again.

@@ -19,7 +19,7 @@ use twinkeep_core::clock::Clock;
 use twinkeep_core::id::{ClusterId, Epoch, Incarnation, KeyId, KeyVersionNumber, NodeId, Revision};
 use twinkeep_core::outcome::{Applied, Outcome};
 use twinkeep_core::record::{
-    Binding, ClusterRecord, CommandKey, KeyVersionRecord, NodeRecord, Record as _,
+    Binding, ClusterRecord, ClusterVersion, CommandKey, KeyVersionRecord, NodeRecord, Record as _,
 };
 use twinkeep_core::signing::{Purpose, Signer};
 use twinkeep_core::topology::{NodeRole, Placement, Standing};
@@ -287,6 +287,8 @@ pub(crate) struct Cluster {
     /// The tasks that shut down killed nodes.
     ending: Mutex<BTreeMap<u64, JoinHandle<()>>>,
     is_trusting: bool,
+    /// The version at which the cluster is initialized.
+    version: ClusterVersion,
 }
 
 /// The initial cluster record.
@@ -315,12 +317,18 @@ impl Cluster {
             running,
             ending,
             is_trusting: false,
+            version: record().version,
         }
     }
 
     /// A cluster of data nodes 1 and 2 in zone a, 3 and 4 in zone b, and the witness 5, all voting.
     pub(crate) async fn five(config: Config) -> Self {
-        let mut cluster = Self::new(config);
+        Self::five_at(record().version, config).await
+    }
+
+    /// As [`Self::five`], at a cluster version.
+    pub(crate) async fn five_at(version: ClusterVersion, config: Config) -> Self {
+        let mut cluster = Self { version, ..Self::new(config) };
         cluster.bootstrap().await;
         for (number, zone) in [(2, "a"), (3, "b"), (4, "b")] {
             cluster.join(number, zone, NodeRole::Data).await;
@@ -476,7 +484,7 @@ impl Cluster {
         let contact = Contact::new(machine.address.to_string());
         self.node(1).initialize(contact).await.unwrap();
         let genesis = Genesis {
-            cluster: record(),
+            cluster: ClusterRecord { version: self.version, ..record() },
             node: machine.record.clone(),
             seals: Vec::new(),
             sealed: Vec::new(),
@@ -602,6 +610,10 @@ impl Cluster {
 
     pub(crate) fn version(&self, number: u64, key: KeyId) -> KeyVersionRecord {
         self.find_version(number, key).unwrap()
+    }
+
+    pub(crate) fn seal(&self, number: u64) {
+        self.machines[&number].test_signer.is_sealed.store(true, Ordering::Relaxed);
     }
 
     /// Waits until the membership matches the records on every running node.

@@ -5,11 +5,13 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 use twinkeep_core::id::KeyId;
+use twinkeep_core::record::ClusterVersion;
 use twinkeep_core::replication::{Durability, Mode};
 use twinkeep_raft::{ProposeError, Proposed};
 use twinkeep_state::command::Command;
 use twinkeep_testkit::records::{INSTANCE, create_instance, create_key};
 
+use crate::leadership;
 use crate::support::{Cluster, KEY, config, signed_as, soon};
 
 /// The data nodes of the leader's zone, the leader first, and those of the other zone.
@@ -54,7 +56,11 @@ async fn until_mode(cluster: &Cluster, node: u64, wanted: impl Fn(&Mode) -> bool
 
 /// A cluster in sync mode. While it forms, a zone may have been slow to respond.
 async fn in_sync() -> Cluster {
-    let cluster = Cluster::five(config()).await;
+    in_sync_at(ClusterVersion::NEWEST).await
+}
+
+async fn in_sync_at(version: ClusterVersion) -> Cluster {
+    let cluster = Cluster::five_at(version, config()).await;
     until_mode(&cluster, 1, |mode| *mode == Mode::Sync).await;
     cluster
 }
@@ -259,12 +265,29 @@ async fn an_entry_that_outlives_its_leader_is_acknowledged_by_the_next() {
 async fn a_sealed_leader_hands_over_to_one_that_can_sign() {
     let cluster = in_sync().await;
     let (near, _) = zones(&cluster).await;
-    cluster.machines[&near[0]]
-        .test_signer
-        .is_sealed
-        .store(true, std::sync::atomic::Ordering::Relaxed);
+    cluster.seal(near[0]);
     sleep(Duration::from_secs(1)).await;
     assert_ne!(cluster.leader_among(&[1, 2, 3, 4]).await, near[0]);
+}
+
+/// At this version, a write without the other zone needs a signed mode, and a key a signed marker.
+#[tokio::test(start_paused = true)]
+async fn a_sealed_leader_hands_over_within_a_drained_zone_when_the_other_is_lost() {
+    let mut cluster = in_sync_at(ClusterVersion(26)).await;
+    propose_as_caller(&cluster, 1, create_instance("main", INSTANCE)).await;
+    let ([leader, unsealed], far) = zones(&cluster).await;
+    // Keeps the leadership in its zone, although that is drained.
+    far.into_iter().for_each(|node| cluster.seal(node));
+    sleep(Duration::from_secs(2)).await;
+    let own = cluster.machines[&leader].record.placement.zone.clone();
+    leadership::set(&cluster, leader, None, Some(own.as_str())).await;
+    far.into_iter().for_each(|node| cluster.kill(node));
+    cluster.seal(leader);
+    sleep(Duration::from_secs(1)).await;
+    assert_eq!(cluster.leader_among(&[leader, unsealed]).await, unsealed);
+    let done = propose_as_caller(&cluster, unsealed, create_key(1)).await;
+    assert_eq!(done.durability, Some(Durability::SingleZone));
+    assert!(matches!(mode(&cluster, unsealed), Mode::Degraded { .. }));
 }
 
 #[tokio::test(start_paused = true)]
@@ -273,8 +296,7 @@ async fn sealed_nodes_step_down_for_the_only_unsealed_one() {
     let (near, _) = zones(&cluster).await;
     let (data_nodes, unsealed) = ([1, 2, 3, 4], near[1]);
     for node in data_nodes.into_iter().filter(|node| *node != unsealed) {
-        let signer = &cluster.machines[&node].test_signer;
-        signer.is_sealed.store(true, std::sync::atomic::Ordering::Relaxed);
+        cluster.seal(node);
     }
     let deadline = soon();
     loop {
