@@ -31,7 +31,7 @@ impl Shared {
         while observe(&self.raft, |metrics| metrics.running_state.is_ok()) {
             let now = Instant::now();
             let mut wake = now + POLL_INTERVAL;
-            self.watch_disk(now);
+            self.watch_disk();
             let leads = self.watch_majority(&mut led, now);
             // Only openraft's own timer can make a leader campaign, after a transfer has failed.
             self.raft.runtime_config().elect(leads && !self.draining());

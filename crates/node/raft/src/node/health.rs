@@ -19,6 +19,8 @@ const PROBE_INTERVAL: Duration = Duration::from_secs(2);
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// A disk is slow if this many of its last five probes were, or while one takes [`SILENCE_MAX`].
 const SLOW_PROBES_MIN: usize = 3;
+/// A disk hangs if it has work and completes no write for this long. A probe's own time does not
+/// tell, because a probe also waits for the sync in progress.
 const HUNG_AFTER: Duration = Duration::from_secs(3);
 /// With less free space, the next flush of a database may fail and stop the node.
 const FREE_BYTES_MIN: u64 = 64 << 20;
@@ -33,8 +35,8 @@ const CONFIRMED_FOR: Duration = Duration::from_secs(2);
 #[derive(Debug, Default)]
 pub(super) struct DiskHistory {
     pending_since: Option<Instant>,
-    /// The last synced entry, and since when later ones have waited for the disk.
-    waiting: Option<(Option<u64>, Instant)>,
+    /// The number of completed writes, and since when entries or a probe have waited for the next.
+    waiting: Option<(u64, Instant)>,
     were_slow: [bool; 5],
     /// How long the last probe took.
     pub(super) latest: Duration,
@@ -47,13 +49,19 @@ impl DiskHistory {
         self.were_slow[0] = is_slow;
     }
 
+    fn note_progress(&mut self, writes: u64, has_unsynced_entries: bool, now: Instant) {
+        let has_work = has_unsynced_entries || self.pending_since.is_some();
+        self.waiting.take_if(|(last, _)| *last != writes);
+        self.waiting = self.waiting.or(Some((writes, now))).filter(|_| has_work);
+    }
+
     fn state(&self, now: Instant) -> Disk {
-        let pending = self.pending_since.into_iter().chain(self.waiting.map(|(_, since)| since));
-        let pending_for = pending.min().map_or(Duration::ZERO, |since| now - since);
+        let stalled_for = self.waiting.map_or(Duration::ZERO, |(_, since)| now - since);
+        let pending_for = self.pending_since.map_or(Duration::ZERO, |since| now - since);
         let slow = self.were_slow.iter().filter(|was_slow| **was_slow).count();
-        if pending_for >= HUNG_AFTER {
+        if stalled_for >= HUNG_AFTER {
             Disk::Hung
-        } else if pending_for >= SILENCE_MAX || slow >= SLOW_PROBES_MIN {
+        } else if stalled_for.max(pending_for) >= SILENCE_MAX || slow >= SLOW_PROBES_MIN {
             Disk::Slow
         } else {
             Disk::Working
@@ -65,7 +73,7 @@ impl super::Node {
     /// Returns whether a sync of this node's log does not return.
     #[must_use]
     pub fn is_disk_hung(&self) -> bool {
-        self.shared.disk_history.lock().state(Instant::now()) == Disk::Hung
+        self.shared.watch_disk() == Disk::Hung
     }
 
     /// Writes an entry that changes nothing, and returns its index. A node that applies it has
@@ -77,12 +85,13 @@ impl super::Node {
 }
 
 impl Shared {
-    /// Notes whether entries wait for the disk, which shows a fault before the next probe does.
-    pub(super) fn watch_disk(&self, now: Instant) {
-        let (synced, (appended, _)) = (self.disk.synced_index(), self.disk.appended());
-        let waiting = &mut self.disk_history.lock().waiting;
-        waiting.take_if(|(last, _)| *last != synced);
-        *waiting = waiting.or(Some((synced, now))).filter(|_| synced < appended);
+    /// Notes the disk's progress, and returns its state. Entries that wait show a fault before the
+    /// next probe does.
+    pub(super) fn watch_disk(&self) -> Disk {
+        let (mut history, now) = (self.disk_history.lock(), Instant::now());
+        let has_unsynced_entries = self.disk.synced_index() < self.disk.appended().0;
+        history.note_progress(self.disk.completed_writes(), has_unsynced_entries, now);
+        history.state(now)
     }
 
     /// Times a sync of the log at intervals, until the log fails.
@@ -132,7 +141,7 @@ impl Shared {
     /// Returns the results of this node's probes.
     pub(crate) fn health_report(&self) -> Report {
         Report {
-            disk: self.disk_history.lock().state(Instant::now()),
+            disk: self.watch_disk(),
             is_disk_full: self.machine.lock().is_some_and(|machine| {
                 machine.disk_size_bytes > 0 && machine.disk_free_bytes < FREE_BYTES_MIN
             }),
@@ -181,7 +190,19 @@ mod tests {
         });
         assert_eq!(states, [false, false, false, true, true, false]);
         disk.pending_since = Some(now);
+        disk.note_progress(0, false, now);
         let states = [Duration::ZERO, SILENCE_MAX, HUNG_AFTER].map(|time| disk.state(now + time));
         assert_eq!(states, [Disk::Working, Disk::Slow, Disk::Hung]);
+    }
+
+    #[test]
+    fn disk_hangs_only_by_the_time_since_its_last_write() {
+        let (now, sync) = (Instant::now(), Duration::from_secs(2));
+        let mut disk = DiskHistory { pending_since: Some(now), ..DiskHistory::default() };
+        disk.note_progress(0, true, now);
+        // The sync that was in progress ends, and the probe's own begins.
+        disk.note_progress(1, true, now + sync);
+        assert_eq!(disk.state(now + 2 * sync), Disk::Slow);
+        assert_eq!(disk.state(now + sync + HUNG_AFTER), Disk::Hung);
     }
 }

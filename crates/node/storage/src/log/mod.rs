@@ -193,9 +193,22 @@ impl LogDb {
 
     /// Writes, syncs and completes the queued changes. Does nothing if the log has a writer thread.
     pub fn write_queued(&self) {
+        self.write_before(u64::MAX);
+    }
+
+    /// As [`Self::write_queued`], for a simulated sync that takes time: the returned function
+    /// writes only the changes that are queued now. `None` if there are none.
+    #[must_use]
+    pub fn begin_write(&self) -> Option<impl FnOnce()> {
+        let inner = self.queue.lock();
+        let ticket = inner.next_ticket;
+        inner.has_changes().then_some(move || self.write_before(ticket))
+    }
+
+    fn write_before(&self, ticket: u64) {
         let WriteMode::Manual(writer) = &self.write_mode else { return };
         let mut writer = writer.lock();
-        while let Some(batch) = self.queue.take_now() {
+        while let Some(batch) = self.queue.take_now(ticket) {
             if !writer.process_batch(batch) {
                 return;
             }
@@ -377,6 +390,12 @@ impl LogDb {
     #[must_use]
     pub fn recent_syncs(&self) -> Syncs {
         self.syncs.summary(std::time::Instant::now())
+    }
+
+    /// Returns how many writes have been synced since the log was opened, whatever they held.
+    #[must_use]
+    pub fn completed_writes(&self) -> u64 {
+        self.queue.lock().synced_batches
     }
 
     /// Returns the last vote that was synced.

@@ -135,7 +135,9 @@ pub(super) struct Inner {
     pub(super) view: View,
     changes: VecDeque<Queued>,
     bytes: usize,
-    next_ticket: u64,
+    pub(super) next_ticket: u64,
+    /// How many batches were synced since the log was opened.
+    pub(super) synced_batches: u64,
     closing: bool,
     failure: Option<WriteError>,
     /// The callbacks that wait for a sync, each with the last entry that it needs.
@@ -264,6 +266,7 @@ impl Queue {
             changes: VecDeque::new(),
             bytes: 0,
             next_ticket: 0,
+            synced_batches: 0,
             closing: false,
             failure: None,
             waiting: Vec::new(),
@@ -379,20 +382,21 @@ impl Queue {
                 break;
             }
         }
-        self.take_batch(inner)
+        self.take_batch(inner, u64::MAX)
     }
 
-    /// Takes a batch without waiting; `None` if the queue is empty.
-    pub(super) fn take_now(&self) -> Option<Batch> {
+    /// Takes a batch of the changes before a ticket, without waiting; `None` if there are none.
+    pub(super) fn take_now(&self, before: u64) -> Option<Batch> {
         let inner = self.inner.lock();
-        if inner.changes.is_empty() { None } else { self.take_batch(inner) }
+        inner.changes.front().filter(|queued| queued.ticket < before)?;
+        self.take_batch(inner, before)
     }
 
-    fn take_batch(&self, mut inner: MutexGuard<'_, Inner>) -> Option<Batch> {
+    fn take_batch(&self, mut inner: MutexGuard<'_, Inner>, before: u64) -> Option<Batch> {
         if inner.failure.is_some() {
             return None;
         }
-        let changes = inner.take_changes();
+        let changes = inner.take_changes(before);
         // The commit marker may cover entries that do not fit in this batch. If it reached the disk
         // before them, a crash in between would make the log look corrupt.
         let is_all_taken = inner.changes.is_empty();
@@ -405,6 +409,7 @@ impl Queue {
     /// Records that the changes are written to RocksDB and synced.
     pub(super) fn synced(&self, changes: &VecDeque<Queued>) {
         let mut inner = self.inner.lock();
+        inner.synced_batches += 1;
         for Queued { ticket, change, .. } in changes {
             match change {
                 Change::Vote(vote) => inner.view.vote = Some(vote.clone()),
@@ -485,11 +490,15 @@ impl Inner {
         self.changes.len() >= QUEUED_CHANGES_MAX || self.bytes >= QUEUED_BYTES_MAX
     }
 
-    fn take_changes(&mut self) -> VecDeque<Queued> {
+    pub(super) fn has_changes(&self) -> bool {
+        !self.changes.is_empty()
+    }
+
+    fn take_changes(&mut self, before: u64) -> VecDeque<Queued> {
         let mut taken = VecDeque::new();
         let mut bytes = 0;
         while bytes < BATCH_BYTES_MAX
-            && let Some(queued) = self.changes.pop_front()
+            && let Some(queued) = self.changes.pop_front_if(|queued| queued.ticket < before)
         {
             bytes += queued.change.size_bytes();
             taken.push_back(queued);
