@@ -51,6 +51,10 @@ impl Shared {
                         // Candidates whose links pass large packets go first.
                         let patience = self.config.timing.last_resort();
                         let expired = self.election.expires_at();
+                        // Only for the first attempt after the timer has expired.
+                        if tried_at.is_none_or(|at| Some(at) < expired) {
+                            tracing::info!("this node hears no leader and campaigns");
+                        }
                         self.links.set_padding(expired.is_some_and(|at| now < at + patience));
                         let _ = self.raft.trigger().elect(with_pre_vote).await;
                         tried_at = Some(now);

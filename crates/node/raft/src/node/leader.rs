@@ -53,6 +53,7 @@ impl Shared {
             let grants = resumed.map(|previous| Arc::clone(&previous.sync_leases));
             let leader = Arc::new(self.new_leader(term, grants.unwrap_or_default()));
             *self.leading.write() = Some(Arc::clone(&leader));
+            tracing::info!(term, "this node leads");
             match self.role {
                 NodeRole::Data => tokio::select! {
                     biased;
