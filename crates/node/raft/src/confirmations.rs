@@ -20,6 +20,7 @@ const FAILURES_MAX: u32 = 2;
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
 
 /// One kind of confirmation, from all peers.
+#[derive(Default)]
 pub(crate) struct Confirmations {
     /// The highest index that a caller has waited for.
     wanted: watch::Sender<u64>,
@@ -37,10 +38,6 @@ struct Progress {
 }
 
 impl Confirmations {
-    pub(crate) fn new() -> Self {
-        Self { wanted: watch::Sender::new(0), peers: Mutex::default() }
-    }
-
     /// Has every peer asked for an index, which must be committed.
     pub(crate) fn request(&self, index: u64) {
         // Notifies even if the index is not new: a peer may have joined.
@@ -174,7 +171,7 @@ mod tests {
     }
 
     fn start(delay: Duration) -> (Arc<Confirmations>, Arc<FakePeer>) {
-        let confirmations = Arc::new(Confirmations::new());
+        let confirmations = Arc::new(Confirmations::default());
         let peer = Arc::new(FakePeer { delay, ..FakePeer::default() });
         let (running, asked) = (Arc::clone(&confirmations), Arc::clone(&peer));
         tokio::spawn(async move {

@@ -275,8 +275,9 @@ pub(crate) fn resigned(stall: Stall) {
     counter!(RESIGNATIONS_TOTAL, "reason" => stall.name()).increment(1);
 }
 
-/// Registers the counters of mode changes and resignations, so that all are exported from zero.
-pub(crate) fn register_counters() {
+/// Registers what only a leader records, so that every node exports it from zero.
+pub(crate) fn register_leader_metrics() {
+    drop(::metrics::histogram!(ZONE_WAIT_SECONDS));
     for stall in Stall::ALL {
         counter!(RESIGNATIONS_TOTAL, "reason" => stall.name()).increment(0);
     }

@@ -20,12 +20,20 @@ use twinkeep_peer_proto::v1 as pb;
 
 use super::Shared;
 use crate::blocking::blocking;
+use crate::confirmations::{Confirmations, SyncedIndex};
 use crate::freshness::latest_expiry;
 use crate::transport::Purpose;
 use crate::zones::LeaderTerm;
 
 /// Pause before the leader is asked again. Adds to the write pause during a leadership transfer.
 const RETRY_PAUSE: Duration = Duration::from_millis(10);
+
+/// What the data nodes have applied and synced. It stays true across terms.
+#[derive(Default)]
+pub(super) struct Barrier {
+    pub(super) synced_by: Confirmations,
+    own: SyncedIndex,
+}
 
 /// A node that is not known to have applied a change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -107,7 +115,8 @@ impl Shared {
         let leader = self.leading()?;
         let LeaderTerm { term, since, .. } = leader.led;
         // First, so that all nodes sync at the same time.
-        self.synced_by.request(index);
+        let synced_by = &self.barrier.synced_by;
+        synced_by.request(index);
         self.sync_applied(index).await.ok()?;
         let length = self.replication.freshness_lease();
         let records = self.roster.records();
@@ -122,7 +131,7 @@ impl Shared {
             async move {
                 let has_stopped = tokio::select! {
                     biased;
-                    () = self.synced_by.until_confirmed(node, index), if removed.is_none() => {
+                    () = synced_by.until_confirmed(node, index), if removed.is_none() => {
                         return None;
                     }
                     () = self.links.returned_leases.until_returned(term, node) => true,
@@ -132,7 +141,7 @@ impl Shared {
                 Some(pb::Laggard {
                     node_id: node,
                     lease_left_ms: if has_stopped { left_ms.min(0) } else { left_ms },
-                    synced_index: self.synced_by.confirmed(node),
+                    synced_index: synced_by.confirmed(node),
                     has_stopped,
                 })
             }
@@ -148,7 +157,7 @@ impl Shared {
             let applied = self.applied_index().unwrap_or(0);
             blocking(|| self.state.flush()).map(|()| applied)
         };
-        self.synced.cover(index, sync).await.map_err(|error| {
+        self.barrier.own.cover(index, sync).await.map_err(|error| {
             let error = &error as &dyn std::error::Error;
             tracing::error!(error, "the state cannot be synced");
             tonic::Status::internal("the state cannot be synced")

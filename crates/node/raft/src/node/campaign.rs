@@ -123,7 +123,7 @@ impl Shared {
         let deferral = if is_sealed { deferral + round } else { deferral };
         let expired = self.election.expires_at().map_or(unable_at, |at| at.max(unable_at));
         // Nodes with faster disks go first.
-        let handicap = HANDICAP_MAX.min(self.disk_history.lock().latest / 2);
+        let handicap = HANDICAP_MAX.min(self.probes.latest_sync() / 2);
         retry_at.max(expired + deferral + handicap + steps(rank + 1))
     }
 

@@ -101,7 +101,8 @@ impl Shared {
     }
 
     fn log_unconfirmed(&self, reason: &ClockUnconfirmed, now: UnixMs) {
-        let logged_ms = self.skew_logged_ms.load(Ordering::Relaxed);
+        let Some(leader) = self.leading() else { return };
+        let logged_ms = leader.skew_logged_ms.load(Ordering::Relaxed);
         match reason {
             // A new leader reads its peers' clocks within a moment. The transport warns about peers
             // that stay silent.
@@ -110,7 +111,7 @@ impl Shared {
             }
             // Once a second, and not for each batch.
             ClockUnconfirmed::Zone(_) if now.abs_diff(logged_ms) > STALE_MS => {
-                self.skew_logged_ms.store(now, Ordering::Relaxed);
+                leader.skew_logged_ms.store(now, Ordering::Relaxed);
                 tracing::error!(%reason, "the replicated clock is not advanced");
             }
             ClockUnconfirmed::Zone(_) => {}

@@ -4,9 +4,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
+use parking_lot::Mutex;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep};
 use twinkeep_core::health::{Disk, Report, View};
+use twinkeep_core::machine::Machine;
 use twinkeep_state::command::Command;
 
 use super::Shared;
@@ -31,15 +34,32 @@ const STARTING_FOR: Duration = Duration::from_secs(3);
 /// How long a majority's acknowledgement confirms a leader.
 const CONFIRMED_FOR: Duration = Duration::from_secs(2);
 
+/// What this node has measured about itself. Peers get it with each `Hello` response.
+#[derive(Default)]
+pub(crate) struct Probes {
+    disk: Mutex<DiskHistory>,
+    /// The disk and certificate status.
+    pub(crate) machine: Mutex<Option<Machine>>,
+    /// The last report passed to [`super::Node::publish`].
+    pub(crate) report: Mutex<Bytes>,
+}
+
+impl Probes {
+    /// Returns how long the last probe of the disk took.
+    pub(super) fn latest_sync(&self) -> Duration {
+        self.disk.lock().latest
+    }
+}
+
 /// The latest probes of the log's disk.
 #[derive(Debug, Default)]
-pub(super) struct DiskHistory {
+struct DiskHistory {
     pending_since: Option<Instant>,
     /// The number of completed writes, and since when entries or a probe have waited for the next.
     waiting: Option<(u64, Instant)>,
     were_slow: [bool; 5],
     /// How long the last probe took.
-    pub(super) latest: Duration,
+    latest: Duration,
 }
 
 impl DiskHistory {
@@ -88,7 +108,7 @@ impl Shared {
     /// Notes the disk's progress, and returns its state. Entries that wait show a fault before the
     /// next probe does.
     pub(super) fn watch_disk(&self) -> Disk {
-        let (mut history, now) = (self.disk_history.lock(), Instant::now());
+        let (mut history, now) = (self.probes.disk.lock(), Instant::now());
         let has_unsynced_entries = self.disk.synced_index() < self.disk.appended().0;
         history.note_progress(self.disk.completed_writes(), has_unsynced_entries, now);
         history.state(now)
@@ -102,7 +122,7 @@ impl Shared {
             let entry =
                 if self.disk.appended().0 == earlier { None } else { self.next_entry().await };
             let began = Instant::now();
-            self.disk_history.lock().pending_since = Some(began);
+            self.probes.disk.lock().pending_since = Some(began);
             // A full queue would block this thread.
             while !self.disk.has_room() {
                 sleep(POLL_INTERVAL).await;
@@ -118,7 +138,7 @@ impl Shared {
             if synced.await.is_err() {
                 return;
             }
-            let mut history = self.disk_history.lock();
+            let mut history = self.probes.disk.lock();
             history.latest = began.elapsed();
             history.note_sync(began.elapsed() > self.config.timing.exchange);
         }
@@ -127,7 +147,7 @@ impl Shared {
     /// Waits for an entry whose sync can serve as the probe. On a slow disk that is in use, a sync of
     /// its own would delay a write.
     async fn next_entry(&self) -> Option<u64> {
-        let latest = self.disk_history.lock().latest;
+        let latest = self.probes.latest_sync();
         let (before, end) = (self.disk.appended().0, Instant::now() + PROBE_INTERVAL);
         while latest > self.config.timing.exchange && Instant::now() < end {
             sleep(POLL_INTERVAL).await;
@@ -142,7 +162,7 @@ impl Shared {
     pub(crate) fn health_report(&self) -> Report {
         Report {
             disk: self.watch_disk(),
-            is_disk_full: self.machine.lock().is_some_and(|machine| {
+            is_disk_full: self.probes.machine.lock().is_some_and(|machine| {
                 machine.disk_size_bytes > 0 && machine.disk_free_bytes < FREE_BYTES_MIN
             }),
             abstains: !self.boot.is_participating(),

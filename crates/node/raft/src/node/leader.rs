@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 
 use parking_lot::Mutex;
 use tokio::sync::watch;
@@ -11,6 +12,7 @@ use twinkeep_core::topology::NodeRole;
 use super::Shared;
 use crate::freshness::Granted;
 use crate::lease::Grants;
+use crate::metrics::ZONE_WAIT_SECONDS;
 use crate::zones::{Assessment, DurabilityStatus, LeaderTerm, POLL_INTERVAL, ProgressMonitor};
 
 /// One uninterrupted leadership. Nothing in it carries over to the next term.
@@ -18,6 +20,8 @@ pub(super) struct Leader {
     pub(super) led: LeaderTerm,
     /// What may be acknowledged; `None` once this leadership has ended, and on a witness.
     pub(super) gate: watch::Sender<Option<DurabilityStatus>>,
+    /// Records how long writes wait at the gate.
+    pub(super) gate_wait: ::metrics::Histogram,
     pub(super) progress: Mutex<ProgressMonitor>,
     pub(super) sync_leases: Arc<Mutex<Grants>>,
     pub(super) freshness_leases: Granted,
@@ -25,6 +29,8 @@ pub(super) struct Leader {
     pub(super) successor: Mutex<Option<u64>>,
     /// Locked for writing while proposals are refused, because a transfer is about to begin.
     pub(super) handover: tokio::sync::RwLock<()>,
+    /// When clock skew was last logged, by this node's wall clock.
+    pub(super) skew_logged_ms: AtomicU64,
 }
 
 impl Shared {
@@ -81,11 +87,13 @@ impl Shared {
         Leader {
             led: LeaderTerm { term, since, first_response_timeout },
             gate: watch::Sender::new((self.role == NodeRole::Data).then(Default::default)),
+            gate_wait: ::metrics::histogram!(ZONE_WAIT_SECONDS),
             progress: Mutex::new(ProgressMonitor::new(&self.config, since)),
             sync_leases,
             freshness_leases: Granted::default(),
             successor: Mutex::default(),
             handover: Default::default(),
+            skew_logged_ms: AtomicU64::new(0),
         }
     }
 }

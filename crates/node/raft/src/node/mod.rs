@@ -28,7 +28,7 @@ mod zone_gate;
 
 use std::future::Future;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 pub use barrier::{BarrierError, Laggard};
@@ -68,7 +68,6 @@ use crate::backlog::{self, Backlog, Committed};
 use crate::boot::Boot;
 use crate::changes::Changes;
 use crate::config::Config;
-use crate::confirmations::{Confirmations, SyncedIndex};
 use crate::election::Election;
 use crate::freshness::{self, Freshness};
 use crate::lease::{Lease, Leases};
@@ -107,6 +106,9 @@ pub enum TakeSnapshotError {
 pub struct Node {
     shared: Arc<Shared>,
     wire: Arc<dyn Transport>,
+    log: LogStore,
+    backlog: Option<Arc<Backlog>>,
+    changes: Arc<Changes>,
     /// The background tasks.
     tasks: Arc<Mutex<JoinSet<()>>>,
 }
@@ -128,38 +130,22 @@ pub(crate) struct Shared {
     pub(crate) trust: Trust,
     pub(crate) election: Arc<Election>,
     pub(crate) boot: Arc<Boot>,
-    log: LogStore,
     /// The last applied entry; closes when the state machine is gone.
     applied: watch::Receiver<Option<u64>>,
-    changes: Arc<Changes>,
     replication: Arc<Replication>,
     /// Set while this node leads; read it through [`Shared::leading`].
     leading: RwLock<Option<Arc<leader::Leader>>>,
     zone_failures: Mutex<modes::ZoneProbation>,
-    /// Records how long writes wait at the zone gate.
-    zone_wait: ::metrics::Histogram,
-    /// This node's last write that succeeded without a zone.
-    single_zone_index: AtomicU64,
     /// The node whose catch-up delays an erasure.
     pub(crate) erasure_waits_for: Mutex<Option<u64>>,
     pub(crate) leases: Leases,
     fresh: freshness::Lease,
-    /// What the other data nodes have applied.
-    applied_by: Confirmations,
-    /// What they have applied and synced.
-    synced_by: Confirmations,
-    synced: SyncedIndex,
+    visibility: visibility::Visibility,
+    barrier: barrier::Barrier,
     /// The log database, which also stores the node's notes: leases and peers' acknowledgements.
     pub(crate) disk: Arc<LogDb>,
-    disk_history: Mutex<health::DiskHistory>,
-    backlog: Option<Arc<Backlog>>,
+    pub(crate) probes: health::Probes,
     pub(crate) opened: Instant,
-    /// The disk and certificate status that is reported to peers.
-    pub(crate) machine: Mutex<Option<Machine>>,
-    /// The last report passed to [`Node::publish`].
-    pub(crate) report: Mutex<bytes::Bytes>,
-    /// When clock skew was last logged, by this node's wall clock.
-    skew_logged_ms: AtomicU64,
     /// When this learner last asked the leader to flush new entries. Locked during the request.
     last_flush_request: tokio::sync::Mutex<Option<Instant>>,
     draining: AtomicBool,
@@ -366,8 +352,8 @@ impl Node {
         upto: u64,
         bytes_max: usize,
     ) -> std::io::Result<Option<Committed>> {
-        let Shared { disk, state, backlog, .. } = &*self.shared;
-        backlog::read_committed(disk, state, backlog.as_deref(), after, upto, bytes_max)
+        let Shared { disk, state, .. } = &*self.shared;
+        backlog::read_committed(disk, state, self.backlog.as_deref(), after, upto, bytes_max)
     }
 
     /// Watches the index of the last applied entry; closed when this node has stopped applying.
@@ -385,7 +371,7 @@ impl Node {
     /// Returns which rows of the state have changed.
     #[must_use]
     pub fn changes(&self) -> &Changes {
-        &self.shared.changes
+        &self.changes
     }
 
     /// Returns the replication mode and the usable key versions, as this node has applied them.
@@ -402,12 +388,12 @@ impl Node {
 
     /// Sets the disk and certificate status that peers get with the next `Hello` response.
     pub fn set_machine(&self, machine: Machine) {
-        *self.shared.machine.lock() = Some(machine);
+        *self.shared.probes.machine.lock() = Some(machine);
     }
 
     /// Sets the report that peers get with each `Hello` response, about once a second.
     pub fn publish(&self, report: bytes::Bytes) {
-        *self.shared.report.lock() = report;
+        *self.shared.probes.report.lock() = report;
     }
 
     /// Returns what each peer has published, unless it was last heard over `age_max` ago.

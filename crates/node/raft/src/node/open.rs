@@ -1,7 +1,7 @@
 //! Assembles a node and starts its background tasks.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::sync::atomic::AtomicBool;
 
 use futures::future::BoxFuture;
 use parking_lot::{Mutex, RwLock};
@@ -10,12 +10,13 @@ use twinkeep_core::clock::Clock;
 use twinkeep_core::topology::NodeRole;
 use twinkeep_storage::Note;
 
-use super::visibility::Stored;
+use super::barrier::Barrier;
+use super::health::Probes;
+use super::visibility::{Stored, Visibility};
 use super::{Node, Shared};
 use crate::backlog::Backlog;
 use crate::boot::{Boot, Ledger, Start};
 use crate::config::{Config, InvalidConfig};
-use crate::confirmations::{Confirmations, SyncedIndex};
 use crate::election::Election;
 use crate::freshness;
 use crate::lease::{Awake, Holder, Leases};
@@ -107,7 +108,7 @@ impl Node {
         let raft = openraft::Raft::build(node, openraft_config, network, log, state_machine)
             .await
             .map_err(|fatal| OpenError::Raft(fatal.to_string()))?;
-        metrics::register_counters();
+        metrics::register_leader_metrics();
         let shared = Arc::new(Shared {
             me,
             role,
@@ -123,34 +124,25 @@ impl Node {
             verifier,
             trust,
             election,
-            log: purger,
             boot,
             applied,
-            changes,
             replication,
             leading: RwLock::default(),
             zone_failures: Mutex::new(Probation::of_zone()),
-            zone_wait: ::metrics::histogram!(metrics::ZONE_WAIT_SECONDS),
-            single_zone_index: AtomicU64::new(0),
             leases: Leases::new(holder, awake),
             fresh,
-            applied_by: Confirmations::new(),
-            synced_by: Confirmations::new(),
-            synced: SyncedIndex::default(),
+            visibility: Visibility::default(),
+            barrier: Barrier::default(),
             disk,
-            disk_history: Mutex::default(),
-            backlog,
+            probes: Probes::default(),
             opened: Instant::now(),
-            machine: Mutex::default(),
-            report: Mutex::default(),
-            skew_logged_ms: AtomicU64::new(0),
             last_flush_request: tokio::sync::Mutex::default(),
             draining: AtomicBool::new(false),
             stopping: AtomicBool::new(false),
         });
         let granting = Arc::downgrade(&shared);
         shared.links.grant_by(move |node, response| granting.upgrade()?.grant(node, response));
-        Ok(Self { shared, wire, tasks: Arc::default() })
+        Ok(Self { shared, wire, log: purger, backlog, changes, tasks: Arc::default() })
     }
 
     /// Starts the background tasks.
@@ -160,14 +152,14 @@ impl Node {
         if shared.config.keeps_snapshots {
             tasks.spawn(snapshot_keeper::run(Arc::clone(shared)));
         }
-        if let Some(backlog) = &shared.backlog {
+        if let Some(backlog) = &self.backlog {
             tasks.spawn(Arc::clone(backlog).run());
         }
         let meeting = Arc::clone(shared);
         tasks.spawn(async move { meeting.maintain_peer_links().await });
         tasks.spawn(Arc::clone(shared).run_boot_handshake());
         tasks.spawn(Arc::clone(shared).campaign());
-        tasks.spawn(shared.log.clone().purge_in_background());
+        tasks.spawn(self.log.clone().purge_in_background());
         tasks.spawn(Arc::clone(shared).resign_halted_leaderships());
         tasks.spawn(Arc::clone(shared).lead());
         tasks.spawn(Arc::clone(shared).watch_progress());

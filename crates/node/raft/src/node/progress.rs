@@ -185,7 +185,7 @@ impl Shared {
         recovery.commits.record(committed.map(|id| id.index), 0, uptime);
         let behind = recovery.commits.age_after(self.applied_index(), uptime);
         // As leader, it would resign again. An idle node knows that only from its probes.
-        let is_slow = behind.max(self.disk_history.lock().latest)
+        let is_slow = behind.max(self.probes.latest_sync())
             >= self.config.stall_timeout + LEADER_GRACE + self.election.slack();
         if committed.is_none() || self.leader().is_none() || is_slow {
             recovery.well_since = None;

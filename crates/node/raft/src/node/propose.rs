@@ -5,7 +5,6 @@
 //! effect twice. The result is then [`ProposeError::Timeout`].
 
 use std::future::pending;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -133,7 +132,7 @@ impl Shared {
             None => self.acknowledge(index, deadline).await.map_err(|_| ProposeError::Timeout)?,
         };
         if reached.durability == Some(Durability::SingleZone) {
-            self.single_zone_index.fetch_max(reached.index, Ordering::Relaxed);
+            self.visibility.note_single_zone(reached.index);
         }
         Ok(Proposed { index: reached.index, outcomes, durability: reached.durability })
     }

@@ -4,7 +4,7 @@
 //! syncs nothing. Nodes that do not confirm in time are reported.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use futures::future::join_all;
@@ -17,10 +17,27 @@ use twinkeep_core::topology::{NodeRole, Standing};
 use twinkeep_peer_proto::v1 as pb;
 
 use super::Shared;
+use crate::confirmations::Confirmations;
 use crate::transport::Purpose;
 
 /// Longest wait for a node.
 const WAIT_MAX: Duration = Duration::from_millis(500);
+
+/// What this node knows about the visibility of its writes.
+#[derive(Default)]
+pub(super) struct Visibility {
+    /// What the other data nodes have applied.
+    applied_by: Confirmations,
+    /// This node's last write that succeeded without a zone.
+    single_zone_index: AtomicU64,
+}
+
+impl Visibility {
+    /// Records that a write has already waited for the other zone in vain.
+    pub(super) fn note_single_zone(&self, index: u64) {
+        self.single_zone_index.fetch_max(index, Ordering::Relaxed);
+    }
+}
 
 impl Shared {
     /// Returns the other data nodes that have not confirmed an entry within [`WAIT_MAX`]. Does not
@@ -28,10 +45,11 @@ impl Shared {
     pub(super) async fn await_visible(&self, index: u64, deadline: Instant) -> Vec<NodeId> {
         // Reserve time for the response.
         let deadline = (deadline - self.config.timing.exchange).min(Instant::now() + WAIT_MAX);
-        self.applied_by.request(index);
+        let Visibility { applied_by, single_zone_index } = &self.visibility;
+        applied_by.request(index);
         let (records, term) = (self.roster.records(), self.led_term());
         // The write has already waited for the other zone in vain.
-        let was_late = index <= self.single_zone_index.load(Ordering::Relaxed)
+        let was_late = index <= single_zone_index.load(Ordering::Relaxed)
             && self.replication.applied().borrow().mode == Mode::Sync;
         let home = self.leader().and_then(|leader| self.zone_of(leader)).filter(|_| was_late);
         let mut waits = Vec::new();
@@ -47,7 +65,7 @@ impl Shared {
             let is_late = home.as_ref().is_some_and(|home| home != zone)
                 && records.values().any(|of| self.is_data_peer(of) && votes_there(of));
             waits.push(async move {
-                let confirmed = self.applied_by.until_confirmed_or_silent(node, index, WAIT_MAX);
+                let confirmed = applied_by.until_confirmed_or_silent(node, index, WAIT_MAX);
                 let has_applied = tokio::select! {
                     biased;
                     confirmed = timeout_at(deadline, confirmed) => confirmed == Ok(true),
@@ -74,8 +92,8 @@ impl Shared {
     /// Asks the other data nodes for the entries that callers wait for; never returns.
     pub(super) async fn collect_confirmations(self: Arc<Self>, stored: Stored) {
         let confirmations = match stored {
-            Stored::InMemory => &self.applied_by,
-            Stored::OnDisk => &self.synced_by,
+            Stored::InMemory => &self.visibility.applied_by,
+            Stored::OnDisk => &self.barrier.synced_by,
         };
         let shared: &Self = &self;
         let ask = move |node: u64, index: u64| shared.ask_applied(node, index, stored);

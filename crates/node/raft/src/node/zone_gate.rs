@@ -63,7 +63,7 @@ impl Shared {
             Some(Reached { index: self.marked(&leader, index).await?, durability })
         };
         let reached = timeout_at(deadline, released).await.map_err(|_| GateError::Late)?;
-        self.zone_wait.record(began.elapsed());
+        leader.gate_wait.record(began.elapsed());
         reached.ok_or(GateError::NotLeader)
     }
 

@@ -61,8 +61,8 @@ impl PeerServer {
             request.node_records.is_some_and(|count| count < roster.records().len() as u64);
         let pins = if has_missed_a_join { roster.as_pins() } else { Vec::new() };
         let sealed = self.shared.signer.is_sealed();
-        let machine = self.shared.machine.lock().map(wire::machine_out);
-        let report = self.shared.report.lock().clone();
+        let machine = self.shared.probes.machine.lock().map(wire::machine_out);
+        let report = self.shared.probes.report.lock().clone();
         let health = Some(wire::health_out(&self.shared.health_report()));
         let padding = &probe::PADDING[..request.padding.len().min(probe::PADDING.len())];
         let leader = self.shared.leader().unwrap_or(0);
