@@ -557,6 +557,17 @@ async fn disable_that_cannot_wait_fails_and_its_repeat_waits() -> anyhow::Result
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn override_is_accepted_if_the_only_other_voter_has_a_hung_disk() -> anyhow::Result<()> {
+    let cluster = Cluster::small_with(&["--sync-delay"]).await?;
+    cluster.succeeds("twinkeep zone drain b; twinkeep zone undrain b")?;
+    cluster.until_caught_up().await?;
+    let _hang = crate::health::delay_syncs(&cluster, "w", 3_600_000)?;
+    cluster.kill([cluster.node("a1")?])?;
+    let keep = "twinkeep recover keep-serving --socket b1/data/admin.sock --for 1h --yes";
+    eventually(|| cluster.succeeds(keep).map(drop))
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn grace_period_decides_between_done_and_pending_until_an_operator_overrides_it()
 -> anyhow::Result<()> {
     let cluster = Cluster::small().await?;
@@ -594,9 +605,10 @@ async fn grace_period_decides_between_done_and_pending_until_an_operator_overrid
     ensure!(encrypt(&app, &closed).await.is_err(), "a fail-closed key was used");
     let shown = cluster.shell(&format!("{at_a} status || true; twinkeep doctor"))?;
     ensure!(shown.out.contains("kept serving") && shown.out.contains("override"), "{shown:?}");
-    cluster.succeeds("grep -raq KeepServing a1/data/audit")?;
+    let search = format!("{at_a} --as admin audit search --operation keep-serving");
 
     cluster.start_all()?;
+    eventually(|| cluster.succeeds(&format!("{search} | grep KeepServing")))?;
     let status = eventually(|| cluster.succeeds(&format!("{at_a} status")))?;
     ensure!(!status.contains("kept serving"), "{status}");
     Ok(())

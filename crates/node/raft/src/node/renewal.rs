@@ -1,6 +1,7 @@
 //! Renews this node's freshness lease, and returns it at a clean stop. Also has the operator's
 //! override for a lost quorum.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -42,6 +43,12 @@ pub enum QuorumNotLost {
          a recovery; send callers to the other nodes"
     )]
     Refused(u64),
+    /// This node lost its leader before a running data node did.
+    #[error(
+        "this node was cut off earlier than node {0}, and may lack revocations that node {0} has; \
+         run this command on that node, and send callers there"
+    )]
+    Behind(u64),
     /// A voter that seems lost is running.
     #[error(
         "node {witness} still hears from node {leader}, which leads; this node is only cut off, so \
@@ -81,33 +88,59 @@ impl Shared {
     async fn lost_voters(&self) -> Result<Vec<u64>, QuorumNotLost> {
         let (me, records) = (self.me.node.get(), self.roster.records());
         let voters = records.keys().copied().filter(|node| self.roster.is_voter(*node));
+        let age_ms = self.state_age_ms();
         let asked = voters.map(|node| async move {
-            let leader = if node == me { Some(0) } else { self.leader_of(node).await? };
-            Ok::<_, QuorumNotLost>((node, leader))
+            let hello = if node == me { Some(Default::default()) } else { self.ask(node).await? };
+            Ok::<_, QuorumNotLost>((node, hello))
         });
-        let responses = try_join_all(asked).await?;
-        let (running, lost): (Vec<_>, Vec<_>) =
-            responses.iter().map(|(node, _)| *node).partition(|node| {
-                responses.iter().any(|(voter, leader)| voter == node && leader.is_some())
-            });
+        let (mut running, mut lost) = (BTreeMap::new(), Vec::new());
+        for (node, hello) in try_join_all(asked).await? {
+            match hello {
+                Some(hello) => _ = running.insert(node, hello),
+                None => lost.push(node),
+            }
+        }
         let length = self.replication.freshness_lease();
         if self.fresh.freshness(length, &*self.clock) == Freshness::Fresh {
             return Err(QuorumNotLost::Fresh);
         }
-        if running.len() > lost.len() {
-            return Err(QuorumNotLost::Majority(running));
+        // A voter whose disk hangs can neither vote nor store an entry.
+        let works = |hello: &pb::HelloResponse| !hello.health.as_ref().is_some_and(|h| h.disk_hung);
+        let working = running.iter().filter(|(_, hello)| works(hello)).map(|(node, _)| *node);
+        let working = Vec::from_iter(working);
+        if 2 * working.len() > running.len() + lost.len() {
+            return Err(QuorumNotLost::Majority(working));
         }
-        for (witness, leader) in responses {
+        for (&witness, &pb::HelloResponse { leader, .. }) in &running {
             // A leader that has lost its quorum keeps its role.
-            if let Some(leader) = leader.filter(|node| *node != 0 && !running.contains(node)) {
+            if leader != 0 && !running.contains_key(&leader) {
                 return Err(QuorumNotLost::Leader { witness, leader });
             }
         }
-        Ok(lost)
+        // Nodes that lost the leader together differ only by entries in flight. No revocation among
+        // those has succeeded, because it would have waited for this node's lease.
+        let applied = *self.applied.borrow();
+        let is_ahead = |hello: &pb::HelloResponse| {
+            let lead_ms = age_ms.zip(hello.state_age_ms).map(|(own, its)| own.saturating_sub(its));
+            hello.applied_index > applied
+                && lead_ms.is_none_or(|ms| Duration::from_millis(ms) > length / 2)
+        };
+        match running.iter().find(|(node, hello)| self.roster.is_data(**node) && is_ahead(hello)) {
+            Some((&node, _)) => Err(QuorumNotLost::Behind(node)),
+            None => Ok(lost),
+        }
     }
 
-    /// Returns the leader that a peer hears from, or 0; `None` if the peer does not respond.
-    async fn leader_of(&self, node: u64) -> Result<Option<u64>, QuorumNotLost> {
+    /// Returns the time since this node's last lease began, if it knows that.
+    pub(crate) fn state_age_ms(&self) -> Option<u64> {
+        match self.fresh.freshness(Duration::ZERO, &*self.clock) {
+            Freshness::Fresh => Some(0),
+            Freshness::Stale { age } => age.and_then(|age| age.as_millis().try_into().ok()),
+        }
+    }
+
+    /// Returns a peer's state; `None` if the peer does not respond.
+    async fn ask(&self, node: u64) -> Result<Option<pb::HelloResponse>, QuorumNotLost> {
         let peer = self.peer(node);
         let Ok((mut client, header)) = peer.client(Purpose::Votes) else { return Ok(None) };
         let request = pb::HelloRequest { header: Some(header), ..Default::default() };
@@ -115,7 +148,7 @@ impl Shared {
             return Ok(None);
         };
         match response.map_err(|status| status.code()) {
-            Ok(response) => Ok(Some(response.into_inner().leader)),
+            Ok(response) => Ok(Some(response.into_inner())),
             // A failed connection gives these codes.
             Err(
                 Code::Unavailable

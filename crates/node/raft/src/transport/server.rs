@@ -70,6 +70,7 @@ impl PeerServer {
         observe(&self.shared.raft, |metrics| pb::HelloResponse {
             leader,
             watermark,
+            state_age_ms: self.shared.state_age_ms(),
             report,
             health,
             padding: bytes::Bytes::from_static(padding),

@@ -231,6 +231,27 @@ async fn override_needs_a_lost_quorum_and_ends_with_a_leader() {
     assert_eq!(node.keep_serving_left(), Duration::ZERO);
 }
 
+/// Such a node once served a key whose disabling had succeeded, and which the other survivor knew.
+#[tokio::test(start_paused = true)]
+async fn override_is_refused_on_a_survivor_that_was_cut_off_before_another() {
+    let mut cluster = Cluster::five(config()).await;
+    until_fresh(&cluster, &[1, 2, 3, 4]).await;
+    let leader = cluster.leader_among(&[1, 2, 3, 4]).await;
+    let (cut_off, others) = follower(&cluster).await;
+    let survivor = (1..=4).find(|node| ![leader, cut_off].contains(node)).unwrap();
+    cluster.partitions.between(&[cut_off], &others);
+    cluster.tick(survivor).await;
+    sleep(2 * LEASE).await;
+    for node in others.into_iter().filter(|node| *node != survivor) {
+        cluster.kill(node);
+        cluster.wait_stopped(node).await;
+    }
+    cluster.partitions.heal();
+    sleep(2 * LEASE).await;
+    assert_eq!(cluster.node(cut_off).lost_voters().await, Err(QuorumNotLost::Behind(survivor)));
+    assert_eq!(cluster.node(survivor).lost_voters().await.unwrap().len(), 3);
+}
+
 #[tokio::test(start_paused = true)]
 async fn without_a_majority_every_lease_expires_and_none_is_renewed() {
     let mut cluster = Cluster::five(config()).await;

@@ -67,7 +67,8 @@ fn operation(text: &str) -> Result<String, &'static str> {
         ScheduledDeletion ScheduledSecretDeletion ScheduledSnapshot ScheduledSnapshotDeletion \
         ExposedKeyRotation RetireRoot SecretRotation SecretLoginCheck ExpireKeyMaterial \
         ScheduledRelease ScheduledRenewal RecoverAdmin MoveNode AutoUnseal ReleaseRootKey \
-        ClusterRestored BackupChainStarted BackupLogDeletion UnknownOperation XksHealthCheck";
+        ClusterRestored BackupChainStarted BackupLogDeletion UnknownOperation XksHealthCheck \
+        KeepServing";
     let name = text.trim().replace(['-', '_'], "");
     let mut known =
         twinkeep_proto::v1::method::ALL.iter().map(|method| method.name).chain(INTERNAL.split(' '));
