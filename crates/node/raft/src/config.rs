@@ -15,8 +15,9 @@ pub const BATCH_BYTES_MAX: usize = Batch::BYTES_MAX + (4 << 10);
 pub const MESSAGE_BYTES_MAX: usize = 16 << 20;
 /// Most entries in one message.
 pub const ENTRIES_PER_MESSAGE_MAX: u64 = 256;
-/// Bytes of entries after which a message is full; the first entry always fits.
-pub const ENTRY_BYTES_PER_MESSAGE: usize = 4 << 20;
+/// Bytes of entries after which a message is full; the first entry always fits. A message that
+/// times out is sent again whole, so its size decides the slowest link that a node can follow on.
+pub const ENTRY_BYTES_PER_MESSAGE: usize = 256 << 10;
 
 /// Timing and limits. [`Config::default`] is what production runs with.
 #[derive(Debug, Clone)]

@@ -11,7 +11,7 @@ use tokio::time::Instant;
 
 use super::PAUSE_MIN;
 use super::timeline::Timeline;
-use crate::config::{Config, ENTRY_BYTES_PER_MESSAGE};
+use crate::config::Config;
 use crate::timing::{SILENCE_MAX, Timing};
 
 /// A node keeps up while it is less than this far behind the commit.
@@ -23,6 +23,8 @@ const LAG_MEMORY: Duration = Duration::from_secs(3);
 const LATENESS_MEMORY: Duration = Duration::from_secs(10);
 /// Outstanding bytes that extend the limit by one second.
 const BYTES_PER_SECOND: u32 = 1 << 20;
+/// More outstanding bytes extend it no further.
+const OUTSTANDING_BYTES_MAX: u64 = 4 << 20;
 /// How much longer than the limit an entry may stay uncommitted.
 const COMMIT_GRACE: Duration = Duration::from_secs(3);
 /// How much longer again, while the quorum needs a voter that is catching up. A witness could
@@ -349,7 +351,7 @@ impl ProgressMonitor {
     }
 
     fn transfer_time(&self, held: Option<u64>) -> Duration {
-        let bytes = self.appends.bytes_after(held).min(ENTRY_BYTES_PER_MESSAGE as u64);
+        let bytes = self.appends.bytes_after(held).min(OUTSTANDING_BYTES_MAX);
         Duration::from_secs(bytes) / BYTES_PER_SECOND
     }
 
