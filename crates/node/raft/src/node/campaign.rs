@@ -51,8 +51,9 @@ impl Shared {
                         // Candidates whose links pass large packets go first.
                         let patience = self.config.timing.last_resort();
                         let expired = self.election.expires_at();
-                        // Only for the first attempt after the timer has expired.
-                        if tried_at.is_none_or(|at| Some(at) < expired) {
+                        // openraft ignores the attempts of a node that does not vote.
+                        let is_first = tried_at.is_none_or(|at| Some(at) < expired);
+                        if is_first && self.voters().contains(&self.me.node.get()) {
                             tracing::info!("this node hears no leader and campaigns");
                         }
                         self.links.set_padding(expired.is_some_and(|at| now < at + patience));
