@@ -234,6 +234,13 @@ impl Client {
         self.shared.observe_state_index(state_index);
     }
 
+    /// Returns how many writes of this client and its clones were acknowledged with the durability
+    /// [`SingleZone`](crate::v1::Durability::SingleZone).
+    #[must_use]
+    pub fn single_zone_writes(&self) -> u64 {
+        self.shared.totals.single_zone_writes.read()
+    }
+
     /// Returns the counters of this client and its clones, such as attempts, hedges and ejections
     /// per node.
     #[must_use]

@@ -48,11 +48,26 @@ pub(crate) trait ResponseMessage: Send + 'static {
         None
     }
 
+    /// Tells whether this acknowledges a write that only one zone has stored.
+    fn is_single_zone(&self) -> bool {
+        false
+    }
+
     /// Returns the batch items that should be retried on another node.
     fn unserved(&self) -> Option<Unserved> {
         None
     }
 }
+
+/// Gives every response a `durability`. The generated method of a response that has this field
+/// takes precedence.
+pub(crate) trait WithoutDurability {
+    fn durability(&self) -> v1::Durability {
+        v1::Durability::Unspecified
+    }
+}
+
+impl<T: ResponseMessage> WithoutDurability for T {}
 
 /// The request of any RPC.
 pub(crate) trait RequestMessage: Clone + Send + Sync + 'static {
@@ -87,6 +102,12 @@ macro_rules! common {
         impl ResponseMessage for v1::$response {
             fn state_index(&self) -> u64 {
                 self.state_index
+            }
+
+            fn is_single_zone(&self) -> bool {
+                #[allow(unused_imports, reason = "only responses without the field use it")]
+                use $crate::message::WithoutDurability as _;
+                self.durability() == v1::Durability::SingleZone
             }
 
             $($($response_items)*)?

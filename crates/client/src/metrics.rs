@@ -39,6 +39,7 @@ pub(crate) struct NodeCounters {
 pub(crate) struct Totals {
     pub(crate) failed_calls: Counter,
     pub(crate) budget_refusals: Counter,
+    pub(crate) single_zone_writes: Counter,
 }
 
 /// A snapshot of a client's counters since it was built, from

@@ -136,9 +136,13 @@ impl Console {
                     is_post,
                     builder: &|| self.builder(context, session.login.as_ref()),
                 };
+                let single_zone_writes = client.single_zone_writes();
                 match pages::route(path, &request).await {
                     Ok(Reply::Done(next, notice)) => {
-                        let notice = pages::with_zone_warning(&request, *notice).await;
+                        let is_single_zone = client.single_zone_writes() > single_zone_writes;
+                        let notice =
+                            pages::durability::with_warning(&request, *notice, is_single_zone)
+                                .await;
                         Ok(Reply::Done(next, Box::new(notice)))
                     }
                     reply => reply.map_err(|problem| request.located(problem)),

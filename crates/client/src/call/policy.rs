@@ -49,6 +49,9 @@ impl<A: ResponseMessage> CallState<'_, A> {
                 }
                 self.on_success(&node, cause, started);
                 self.shared.observe_state_index(response.state_index());
+                if response.is_single_zone() {
+                    self.shared.totals.single_zone_writes.add();
+                }
                 Ok(response)
             }
             Err(status) => {

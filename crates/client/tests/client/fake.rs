@@ -62,6 +62,8 @@ pub(crate) enum Behavior {
     Corrupt,
     /// Responds from stale state.
     Stale,
+    /// Acknowledges a write that only one zone has stored.
+    SingleZone,
 }
 
 /// A call as a node saw it.
@@ -484,7 +486,7 @@ macro_rules! call {
         scripted!(generate_data_key $request $response |_, _| data_key());
     };
     (create_key $request:ident $response:ident) => {
-        scripted!(create_key $request $response |_, _| v1::CreateKeyResponse::default());
+        scripted!(create_key $request $response |_, behavior| created(&behavior));
     };
     (describe_key $request:ident $response:ident) => {
         scripted!(describe_key $request $response |_, _| v1::DescribeKeyResponse::default());
@@ -541,6 +543,14 @@ impl Token for v1::AdmitNodeRequest {}
 
 fn trace_of(metadata: &MetadataMap) -> String {
     metadata.get("traceparent").map(|text| text.to_str().unwrap().to_owned()).unwrap_or_default()
+}
+
+fn created(behavior: &Behavior) -> v1::CreateKeyResponse {
+    let durability = match behavior {
+        Behavior::SingleZone => v1::Durability::SingleZone,
+        _ => v1::Durability::EveryZone,
+    };
+    v1::CreateKeyResponse { durability: durability.into(), ..Default::default() }
 }
 
 pub(crate) fn encrypted(request: v1::EncryptRequest, behavior: Behavior) -> v1::EncryptResponse {

@@ -30,6 +30,19 @@ async fn requests_carry_the_highest_state_index_seen() {
 }
 
 #[tokio::test]
+async fn writes_that_only_one_zone_stores_are_counted() {
+    let cluster = Cluster::new();
+    let node = cluster.node();
+    let client = cluster.client(&[&node]);
+    for (behavior, count) in [(Behavior::Respond, 0), (Behavior::SingleZone, 1)] {
+        node.set_behavior(behavior);
+        client.create_key(v1::CreateKeyRequest::default()).await.unwrap();
+        client.describe_key(v1::DescribeKeyRequest::default()).await.unwrap();
+        assert_eq!(client.single_zone_writes(), count);
+    }
+}
+
+#[tokio::test]
 async fn calls_stay_in_the_local_zone_while_it_is_healthy() {
     let cluster = Cluster::new();
     let nodes: Vec<_> = (0..4).map(|_| cluster.node()).collect();

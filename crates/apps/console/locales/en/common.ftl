@@ -125,6 +125,7 @@ needs-or = or
 pending-nodes = Not every node has confirmed it.
 pending-zone = Zone { $zone } may use the earlier state until { $time }.
 pending-one-zone = Zone { $zone } is unreachable. Until it has caught up, changes are not stored in both zones.
+stored-in-one-zone = So far, only one zone has this change.
 
 ## Choosing an instance
 

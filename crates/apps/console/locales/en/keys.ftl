@@ -82,7 +82,6 @@ keys-create-summary = In the instance { $name }. Usage and spec cannot be change
 keys-alias-taken = Another key has this alias. Choose a different one.
 keys-created-unnamed = The key was created without its alias. { $problem }
 keys-key-created = The key was created.
-keys-created-one-zone = The key was created. So far, only one zone has it.
 keys-minimum-decryption-version = Minimum decryption version
 keys-min-decryption-hint = Older versions refuse every use until you lower it again.
 keys-minimum-encryption-version = Minimum encryption version

@@ -138,6 +138,7 @@ needs-or = 或
 pending-nodes = 部分节点尚未确认。
 pending-zone = 可用区 { $zone } 在 { $time } 之前可能仍使用原状态。
 pending-one-zone = 可用区 { $zone } 不可达。在其恢复同步之前，变更不会同时存储在两个可用区。
+stored-in-one-zone = 目前只有一个可用区存有此变更。
 
 ## Choosing an instance
 

@@ -72,7 +72,6 @@ keys-create-summary = 在实例 { $name } 中创建。密钥用途和规格创�
 keys-alias-taken = 该别名已被其他密钥使用，请更换。
 keys-created-unnamed = 密钥已创建，但别名未创建。{ $problem }
 keys-key-created = 密钥已创建。
-keys-created-one-zone = 密钥已创建。目前只有一个可用区存有该密钥。
 keys-minimum-decryption-version = 最低解密版本
 keys-min-decryption-hint = 调低此值之前，更早的版本均不可使用。
 keys-minimum-encryption-version = 最低加密版本

@@ -4,6 +4,7 @@ mod access;
 mod application;
 mod audit;
 mod directory;
+pub(crate) mod durability;
 mod help;
 mod instances;
 mod keys;
@@ -19,22 +20,11 @@ use futures::future::{BoxFuture, ready};
 
 use crate::problem::{Problem, Result};
 use crate::request::{Reply, Request};
-use crate::view::{Block, Tone};
 
 /// Rows of a list.
 const PAGE_SIZE: u32 = 50;
 /// How long a page waits for each node when it asks all of them.
 const NODE_TIME_MAX: std::time::Duration = std::time::Duration::from_secs(2);
-
-/// Adds to the notice of a change that a zone is down, because changes are then in one zone only.
-pub(crate) async fn with_zone_warning(r: &Request<'_>, notice: Block) -> Block {
-    let Block::Note(Tone::Good | Tone::Warn, heading, text) = &notice else { return notice };
-    let Ok(Some(zone)) = tokio::time::timeout(NODE_TIME_MAX, networks::lost_zone(r)).await else {
-        return notice;
-    };
-    let warning = t!("pending-one-zone", zone = zone);
-    Block::Note(Tone::Warn, heading.clone(), format!("{text} {warning}"))
-}
 
 pub(crate) fn route<'a>(path: &str, r: &'a Request<'a>) -> BoxFuture<'a, Result<Reply>> {
     match path {

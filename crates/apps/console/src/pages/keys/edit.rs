@@ -7,7 +7,6 @@ use twinkeep_core::tag::{TagKey, TagValue};
 
 use super::{describe, href, is_rotatable, load, spec_name, usage_name};
 use crate::pages::directory::Directory;
-use crate::pages::networks;
 use crate::problem::{Problem, Result};
 use crate::request::{On, Reply, Request, changed, done};
 use crate::view::{Action, Block, Choice, Field, Form, Kind, Tone, sentence, url};
@@ -145,20 +144,12 @@ pub(crate) async fn create(r: &Request<'_>) -> Result<Reply> {
             ..Default::default()
         };
         let client = r.client.with_deadline(std::time::Duration::from_secs(60));
-        let created = client.create_key(request).await?;
-        let (durability, key) = (created.durability(), created.key.unwrap_or_default());
+        let key = client.create_key(request).await?.key.unwrap_or_default();
         if r.form.has("alias")
             && let Err(problem) = add_alias(r, &key).await
         {
             let text = t!("keys-created-unnamed", problem = sentence(&problem.message));
             return Ok(Reply::Done(href("view", &key), Box::new(Block::note(Tone::Warn, text))));
-        }
-        // A zone that is reachable again may not have caught up yet.
-        if durability == v1::Durability::SingleZone
-            && !networks::data_zones(r).await.is_ok_and(|zones| zones.len() < 2)
-        {
-            let note = Block::note(Tone::Warn, t!("keys-created-one-zone"));
-            return Ok(Reply::Done(href("view", &key), Box::new(note)));
         }
         done(&href("view", &key), t!("keys-key-created"))
     };

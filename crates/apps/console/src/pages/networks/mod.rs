@@ -20,13 +20,11 @@ pub(super) async fn data_nodes(r: &Request<'_>) -> Result<Vec<v1::Endpoint>> {
     Ok(topology(r.client).await?.endpoints)
 }
 
-/// Returns a data zone of which the leader reaches no node. Other nodes do not know that.
-pub(super) async fn lost_zone(r: &Request<'_>) -> Option<String> {
+/// Returns the data nodes as the leader sees them. Only the leader knows which are reachable.
+pub(super) async fn data_nodes_of_leader(r: &Request<'_>) -> Option<Vec<v1::Endpoint>> {
     let known = topology(r.client).await.ok()?;
     let leader = known.endpoints.iter().find(|node| node.node_id == known.leader_node_id)?;
-    let nodes = topology(&r.client.at(&leader.address)?).await.ok()?.endpoints;
-    let is_up = |zone: &str| nodes.iter().any(|node| node.zone == zone && node.reachable);
-    nodes.iter().find(|node| !is_up(&node.zone)).map(|node| node.zone.clone())
+    Some(topology(&r.client.at(&leader.address)?).await.ok()?.endpoints)
 }
 
 pub(super) async fn data_zones(r: &Request<'_>) -> Result<Vec<String>> {
