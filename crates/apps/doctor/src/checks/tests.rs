@@ -1,10 +1,11 @@
 //! Tests each finding in isolation: a healthy cluster has no warning, and a single fault produces
 //! exactly its own finding.
 
+use twinkeep_client::v1;
 use twinkeep_core::timing::TimingProfile;
 
 use super::super::facts::{Mode, Peer};
-use super::super::tolerance::Tolerance;
+use super::super::tolerance::{Tolerance, tolerances};
 use super::*;
 
 pub(in super::super) const NOW: u64 = 1_800_000_000;

@@ -2,7 +2,8 @@
 
 use twinkeep_core::timing::TimingProfile;
 
-use super::{Facts, Finding, Node, PEER_SAMPLE_AGE_MAX_MS, note, pairs, warning};
+use super::peers::{PEER_SAMPLE_AGE_MAX_MS, pairs};
+use super::{Facts, Finding, Node, note, warning};
 
 pub(super) fn findings(facts: &Facts) -> Vec<Finding> {
     let mut found = slow_links(facts);
