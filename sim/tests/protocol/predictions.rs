@@ -105,7 +105,7 @@ fn check_verdict(scenario: &mut Scenario<'_>) -> Result<Option<u64>, Violation> 
             }
         }
     }
-    if !report.service.writes_work {
+    if !report.verdict.service.writes_work {
         return Ok(None);
     }
     let index = write(scenario, &data_nodes(scenario.world), WRITE_MAX)?;
@@ -221,6 +221,7 @@ fn diagnose(world: &World) -> Report {
         zone: world.machines[id].zone.to_owned(),
         is_witness: *id == WITNESS,
         is_voter: true,
+        is_promotion_pending: false,
         is_up: Some(survey.running.contains(id)),
         behind: None,
         snapshot_percent: None,

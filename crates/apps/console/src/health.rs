@@ -1,16 +1,16 @@
 //! What the overview shows of a cluster.
 
 use twinkeep_client::v1;
+use twinkeep_doctor::facts::Mode;
+use twinkeep_doctor::verdict::Verdict;
 
 /// A cluster's condition.
 #[derive(Debug)]
 pub struct Health {
-    /// `SYNC`, `DEGRADED` or `RECOVERING`; empty if unknown.
-    pub replication: &'static str,
-    /// Whether it has a quorum and a leader.
-    pub takes_writes: bool,
-    /// Whether a node can use keys.
-    pub uses_keys: bool,
+    /// What works right now.
+    pub verdict: Verdict,
+    /// The replication mode.
+    pub replication: Mode,
     /// Whether all its data nodes are in one zone.
     pub is_single_zone: bool,
     /// The replicated cluster version.

@@ -1,11 +1,13 @@
 //! The input of the checks: the report of each reachable node, and the leader's view of the others.
 
 use twinkeep_cli_base::view::schedule::ScheduleView;
-use twinkeep_core::health::{Disk, Survey, Voter};
+use twinkeep_core::health::{Disk, NodeReadiness, Survey, Voter};
 use twinkeep_core::record::ClusterVersion;
 use twinkeep_core::timing::TimingProfile;
 
 use crate::finding::Remedy;
+pub use crate::mode::Mode;
+use crate::verdict::{Member, Observed, OwnState, Verdict};
 
 /// The cluster as it was found.
 #[derive(Debug, Clone)]
@@ -56,29 +58,6 @@ pub struct Facts {
     pub now_unix: u64,
 }
 
-/// The replication mode, which determines the durability of writes.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Mode {
-    /// The node reported no mode that this program knows.
-    Unknown,
-    /// Every zone holds them.
-    Sync,
-    /// All but one zone hold them.
-    Degraded(String),
-    /// A zone catches up.
-    Recovering(String),
-}
-
-impl Mode {
-    /// Returns the zone that may lack changes.
-    pub(super) fn missing(&self) -> Option<&str> {
-        match self {
-            Self::Unknown | Self::Sync => None,
-            Self::Degraded(zone) | Self::Recovering(zone) => Some(zone),
-        }
-    }
-}
-
 /// A member.
 #[derive(Debug, Clone)]
 pub struct Node {
@@ -90,8 +69,10 @@ pub struct Node {
     pub zone: String,
     /// Whether the node is a witness.
     pub is_witness: bool,
-    /// Whether the node is a voter rather than a learner.
+    /// Whether quorums count its vote.
     pub is_voter: bool,
+    /// Whether it was promoted, but does not vote yet.
+    pub is_promotion_pending: bool,
     /// Whether callers or the leader can reach the node; `None` if unknown.
     pub is_up: Option<bool>,
     /// Committed entries that it lacks, if that is known.
@@ -240,6 +221,40 @@ pub struct Certificate {
 }
 
 impl Facts {
+    pub(super) fn verdict(&self) -> Verdict {
+        let member = |node: &Node| Member {
+            id: node.id,
+            label: node.label(),
+            zone: node.zone.clone(),
+            is_witness: node.is_witness,
+            is_voter: node.is_voter,
+            is_promotion_pending: node.is_promotion_pending,
+            is_up: node.is_up,
+            own: self.own_state(node),
+        };
+        Verdict::of(&Observed {
+            members: self.nodes.iter().map(member).collect(),
+            survey: &self.survey,
+            has_leader: self.leader.is_some(),
+            is_single_zone: self.is_single_zone,
+            majority_zone: self.majority_zone.as_deref(),
+            mode: self.mode.clone(),
+            mode_since: Some(&*self.mode_since).filter(|since| !since.is_empty()),
+        })
+    }
+
+    fn own_state(&self, node: &Node) -> Option<OwnState> {
+        let own = node.own.as_ref()?;
+        let readiness = NodeReadiness {
+            is_sealed: own.is_sealed,
+            is_unconfirmed: !own.is_disk_confirmed,
+            needs_migration: self.needs_migration(node),
+            is_audit_blocked: !own.audit_problem.is_empty(),
+            is_disk_hung: self.survey.disks.get(&node.id) == Some(&Disk::Hung),
+        };
+        Some(OwnState { readiness, has_grace_ended: own.grace_ended })
+    }
+
     pub(super) fn voters(&self) -> impl Iterator<Item = &Node> {
         self.nodes.iter().filter(|node| node.is_voter)
     }
@@ -270,12 +285,9 @@ impl Facts {
                 .is_some_and(|own| own.cluster_version_max >= ClusterVersion::NEWEST.0)
     }
 
-    /// Whether a node completes calls. Each needs an audit record on its disk.
+    /// Whether a node completes calls that use keys.
     pub(super) fn completes_calls(&self, node: &Node) -> bool {
-        node.serves()
-            && !self.needs_migration(node)
-            && node.own.as_ref().is_some_and(|own| own.audit_problem.is_empty() && !own.grace_ended)
-            && self.survey.disks.get(&node.id) != Some(&Disk::Hung)
+        self.own_state(node).is_some_and(OwnState::uses_keys)
     }
 
     /// Returns a node's id, and its name if it has one.

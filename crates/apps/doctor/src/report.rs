@@ -2,23 +2,24 @@
 
 use std::io::{self, Write};
 
-use serde::Serialize;
+use serde::{Serialize, Serializer};
 use twinkeep_cli_base::ui::output::{Show, columns, plain};
 
-use crate::checks::causes::{OUTAGES, group_by_cause};
+use crate::checks::causes::group_by_cause;
 use crate::checks::findings;
 use crate::facts::Facts;
 use crate::finding::{Finding, Level};
 use crate::tolerance::{Tolerance, tolerances};
+use crate::verdict::Verdict;
 
 /// The findings and the fault tolerance of a cluster.
 #[derive(Debug, Serialize)]
 pub struct Report {
     /// Whether there is no warning.
     pub healthy: bool,
-    /// Whether keys can be used and writes work right now.
-    #[serde(flatten)]
-    pub service: Service,
+    /// The cluster's health. JSON has only whether keys can be used and whether writes work.
+    #[serde(flatten, serialize_with = "service_of")]
+    pub verdict: Verdict,
     /// Printed first, because the finding about it may be hidden behind its cause.
     #[serde(skip)]
     zone_out_of_sync: Option<String>,
@@ -28,31 +29,15 @@ pub struct Report {
     pub findings: Vec<Finding>,
 }
 
-/// What callers can do right now.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
-pub struct Service {
-    /// Whether a node that responds can use keys.
-    pub keys_usable: bool,
-    /// Whether writes succeed.
-    pub writes_work: bool,
-}
-
-impl Service {
-    /// Returns the opening sentence of `doctor` and of the status.
-    #[must_use]
-    pub fn sentence(self) -> &'static str {
-        match (self.keys_usable, self.writes_work) {
-            (true, true) => "keys can be used, and writes work",
-            (true, false) => "keys can be used for their grace period, but writes are blocked",
-            (false, _) => "no key can be used, and writes are blocked",
-        }
-    }
+fn service_of<S: Serializer>(verdict: &Verdict, serializer: S) -> Result<S::Ok, S::Error> {
+    verdict.service.serialize(serializer)
 }
 
 impl Report {
     /// Runs every check.
     pub fn of(facts: &Facts) -> Self {
-        let mut findings = findings(facts);
+        let verdict = facts.verdict();
+        let mut findings = findings(facts, &verdict);
         group_by_cause(facts, &mut findings);
         for finding in &mut findings {
             if let Some(node) = facts.nodes.iter().find(|node| finding.node == Some(node.id)) {
@@ -64,15 +49,12 @@ impl Report {
             }
         }
         let healthy = findings.iter().all(|finding| finding.level != Level::Warning);
-        let keys_usable = facts.nodes.iter().any(|node| facts.completes_calls(node));
-        let writes_work = keys_usable && !findings.iter().any(|one| OUTAGES.contains(&one.code));
-        let service = Service { keys_usable, writes_work };
         let is_hidden = |one: &Finding| {
             one.code == "degraded" && one.caused_by.is_some_and(|cause| cause != "zone-down")
         };
         let is_hidden = findings.iter().any(is_hidden);
         let zone_out_of_sync = facts.mode.missing().filter(|_| is_hidden).map(str::to_owned);
-        Self { healthy, service, zone_out_of_sync, survives: tolerances(facts), findings }
+        Self { healthy, verdict, zone_out_of_sync, survives: tolerances(facts), findings }
     }
 }
 
@@ -83,7 +65,7 @@ impl Show for Report {
                 .iter()
                 .filter(move |finding| finding.level == level && finding.caused_by.is_none())
         };
-        writeln!(out, "{}", self.service.sentence())?;
+        writeln!(out, "{}", self.verdict.service.sentence())?;
         if let Some(zone) = &self.zone_out_of_sync {
             writeln!(
                 out,
@@ -124,11 +106,20 @@ mod tests {
 
     use super::*;
     use crate::checks::tests::{facts, two_two_one};
+    use crate::verdict::Service;
 
     fn printed(facts: &Facts) -> String {
         let mut out = Vec::new();
         Report::of(facts).table(&mut out).unwrap();
         String::from_utf8(out).unwrap()
+    }
+
+    #[test]
+    fn json_has_the_service_of_the_verdict() {
+        let json = serde_json::to_value(Report::of(&facts(two_two_one()))).unwrap();
+        let mut fields: Vec<_> = json.as_object().unwrap().keys().collect();
+        fields.sort();
+        assert_eq!(fields, ["findings", "healthy", "keys_usable", "survives", "writes_work"]);
     }
 
     #[test]
@@ -221,7 +212,7 @@ mod tests {
         let mut facts = facts(two_two_one());
         facts.survey.are_writes_blocked = true;
         let report = Report::of(&facts);
-        assert_eq!(report.service, Service { keys_usable: true, writes_work: false });
+        assert_eq!(report.verdict.service, Service { keys_usable: true, writes_work: false });
         assert_eq!((report.healthy, report.findings[0].code), (false, "no-leader"));
     }
 
@@ -230,7 +221,10 @@ mod tests {
         let mut facts = facts(two_two_one());
         facts.nodes[3].is_voter = false;
         facts.nodes[..3].iter_mut().for_each(|node| node.own.as_mut().unwrap().is_sealed = true);
-        assert_eq!(Report::of(&facts).service, Service { keys_usable: true, writes_work: false });
+        assert_eq!(
+            Report::of(&facts).verdict.service,
+            Service { keys_usable: true, writes_work: false }
+        );
     }
 
     #[test]

@@ -60,6 +60,11 @@ pub trait Named: Sized + Copy + TryFrom<i32> + 'static {
     }
 }
 
+/// Writes a value as its [short name](Named::short), for `#[serde(serialize_with)]`.
+pub fn serialize<S: serde::Serializer>(value: &impl Named, out: S) -> Result<S::Ok, S::Error> {
+    out.serialize_str(value.short())
+}
+
 macro_rules! named {
     ($($name:ident $prefix:literal $what:literal;)*) => {$(
         impl Named for v1::$name {

@@ -6,7 +6,7 @@ use super::super::facts::{Facts, Mode, Node};
 use super::{Finding, Remedy, warning};
 
 /// The findings which say that writes are unavailable.
-pub(crate) const OUTAGES: [&str; 3] = ["no-majority", "all-sealed", "no-leader"];
+const OUTAGES: [&str; 3] = ["no-majority", "all-sealed", "no-leader"];
 
 /// Adds a finding for each lost zone, and marks the consequences of lost zones and voters, and of
 /// partial failures.

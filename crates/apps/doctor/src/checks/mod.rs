@@ -33,15 +33,16 @@ mod zones;
 
 use super::facts::{Certificate, Facts, Machine, Mode, Node, NodeReport};
 use super::finding::{Finding, Level, Remedy, note, warning};
+use super::verdict::Verdict;
 
 const DAY_S: u64 = 24 * 3600;
 
 /// Returns all findings, warnings first.
-pub(super) fn findings(facts: &Facts) -> Vec<Finding> {
+pub(super) fn findings(facts: &Facts, verdict: &Verdict) -> Vec<Finding> {
     let mut all = Vec::from_iter(versions::migration(facts));
     // Until then, the remedies for a needed zone and for mixed releases would be wrong.
     let is_migrated = all.is_empty();
-    all.extend(outage::leader(facts));
+    all.extend(outage::finding(verdict));
     all.extend(progress::findings(facts));
     all.extend(facts.nodes.iter().flat_map(|node| nodes::node_findings(facts, node)));
     all.extend(hsms::findings(facts));

@@ -10,6 +10,10 @@ use super::*;
 
 pub(in super::super) const NOW: u64 = 1_800_000_000;
 
+pub(super) fn findings(facts: &Facts) -> Vec<Finding> {
+    super::findings(facts, &facts.verdict())
+}
+
 fn peer(node: u64, version: &str) -> Peer {
     Peer {
         node,
@@ -93,6 +97,7 @@ fn data(id: u64, zone: &str) -> Node {
         zone,
         is_witness: false,
         is_voter: true,
+        is_promotion_pending: false,
         is_up,
         behind,
         snapshot_percent: None,

@@ -3,9 +3,10 @@
 use std::io::{self, Write};
 
 use twinkeep_core::timing::TimingProfile;
+use twinkeep_doctor::verdict::{Severity, Verdict};
 
-use super::health::Health;
 use super::status::{Node, Status, Zone};
+use crate::ui::names::Named as _;
 use crate::ui::output::{Show, plain};
 use crate::ui::screen::{Paint, Screen, columns, cut};
 
@@ -40,10 +41,14 @@ impl Status {
             &format!("cluster {cluster_id}, incarnation {incarnation}, version {cluster_version}"),
             Paint::Bold,
         );
-        let level = format!("{:?}", self.health.level).to_lowercase();
-        let Health { service, summary, .. } = &self.health;
-        say(&format!("{level}: {}", service.sentence()), self.health.level.paint());
-        say(&plain(summary), self.health.level.paint());
+        let Verdict { level, service, summary, .. } = &self.health;
+        let (level, paint) = match level {
+            Severity::Healthy => ("healthy", Paint::Good),
+            Severity::Degraded => ("degraded", Paint::Warning),
+            Severity::Down => ("down", Paint::Bad),
+        };
+        say(&format!("{level}: {}", service.sentence()), paint);
+        say(&plain(summary), paint);
         say(&self.leadership(), Paint::Plain);
         if self.timing_profile != TimingProfile::Default.name() {
             say(&format!("timing profile: {}", plain(&self.timing_profile)), Paint::Plain);
@@ -104,7 +109,8 @@ impl Box {
         ];
         for node in &zone.nodes {
             let Sign { sign, paint } = sign(node);
-            let (role, standing) = (node.role.to_lowercase(), node.standing.to_lowercase());
+            let [role, standing] =
+                [node.role.short(), node.standing.short()].map(str::to_lowercase);
             lines.push((String::new(), Paint::Plain));
             lines.push((format!("{sign} node {}  {role} {standing}", node.label()), paint));
             lines.push((format!("  {}", place(node)), Paint::Dim));
@@ -225,25 +231,25 @@ fn draw_row(boxes: &[Box], screen: Screen) -> Vec<String> {
 
 #[cfg(test)]
 pub(super) mod tests {
+    use twinkeep_client::v1;
+    use twinkeep_client::v1::NodeRole::{Data, Witness};
+
+    use super::super::health::verdict;
     use super::super::status::NodeReport;
     use super::*;
 
     /// A voter that is unreachable, or else sealed or unsealed with some of 42 entries applied.
-    pub(in super::super) fn node(
-        node_id: u64,
-        role: &'static str,
-        own: Option<(bool, u64)>,
-    ) -> Node {
+    fn node(node_id: u64, role: v1::NodeRole, own: Option<(bool, u64)>) -> Node {
         Node {
             node_id,
             name: String::new(),
             role,
-            standing: "VOTER",
+            standing: v1::Standing::Voter,
             promotion_pending: false,
             leads: node_id == 1,
             client_address: format!("127.0.1.{node_id}:7100"),
             peer_address: format!("127.0.1.{node_id}:7101"),
-            reachable: Some(own.is_some() || role == "WITNESS"),
+            reachable: Some(own.is_some() || role == Witness),
             entries_behind: own.map(|(_, applied)| 42 - applied),
             slow: false,
             snapshot_percent: None,
@@ -264,7 +270,7 @@ pub(super) mod tests {
         }
     }
 
-    pub(in super::super) fn zone(name: &str, nodes: Vec<Node>) -> Zone {
+    fn zone(name: &str, nodes: Vec<Node>) -> Zone {
         Zone {
             zone: name.to_owned(),
             vpc: "vpc-dev".to_owned(),
@@ -276,9 +282,9 @@ pub(super) mod tests {
 
     pub(in super::super) fn status() -> Status {
         let zones = vec![
-            zone("a", vec![node(1, "DATA", Some((false, 42))), node(2, "DATA", Some((false, 40)))]),
-            zone("b", vec![node(3, "DATA", Some((true, 42))), node(4, "DATA", None)]),
-            zone("w", vec![node(5, "WITNESS", None)]),
+            zone("a", vec![node(1, Data, Some((false, 42))), node(2, Data, Some((false, 40)))]),
+            zone("b", vec![node(3, Data, Some((true, 42))), node(4, Data, None)]),
+            zone("w", vec![node(5, Witness, None)]),
         ];
         Status {
             cluster_id: "clu-00".to_owned(),
@@ -287,7 +293,7 @@ pub(super) mod tests {
             cluster_version: 1,
             timing_profile: "default".to_owned(),
             cluster_time: "2026-11-22T22:00:00Z".to_owned(),
-            health: Health::of(&zones, &Default::default(), 1, "", None),
+            health: verdict(&Default::default(), &zones, &Default::default(), true),
             survey: Default::default(),
             replication: None,
             leadership: Default::default(),

@@ -23,6 +23,7 @@ mod watch;
 mod zones;
 
 use twinkeep_client::{Client, v1};
+use twinkeep_doctor::verdict::Severity;
 
 use self::admission::{Admit, Order};
 use crate::context::Context;
@@ -187,8 +188,8 @@ pub(crate) async fn problem(client: &Client) -> Result<Option<String>, twinkeep_
     let drained =
         drained.map(|zone| format!("zone {zone} is drained and would not take over leadership"));
     Ok(match status.health.level {
-        health::Level::Healthy => drained,
-        health::Level::Degraded | health::Level::Down => Some(status.health.summary),
+        Severity::Healthy => drained,
+        Severity::Degraded | Severity::Down => Some(status.health.summary),
     })
 }
 

@@ -10,13 +10,15 @@ use serde::Serialize;
 use twinkeep_cli_base::view::schedule::ScheduleView;
 use twinkeep_client::{Client, v1};
 use twinkeep_core::health::{BrokenLink, LinkFault, Survey};
+use twinkeep_doctor::facts::Mode;
+use twinkeep_doctor::verdict::Verdict;
 
-use super::health::Health;
+use super::health;
 use super::rate_limits::RateLimitsView;
 use super::replication::Replication;
 use super::zones::Leadership;
 use crate::service::status::{NODE_LIMIT, combine, from_leader, named_address, removed};
-use crate::ui::names::Named;
+use crate::ui::names;
 use crate::ui::output::time;
 
 /// The cluster as one node sees it, and how each data node says it is.
@@ -29,7 +31,7 @@ pub(super) struct Status {
     /// The replicated time of the last change. The diagram omits it, because it is old in an idle
     /// cluster although nothing is wrong.
     pub(super) cluster_time: String,
-    pub(super) health: Health,
+    pub(super) health: Verdict,
     /// Whether all nodes are in one zone by design.
     pub(super) single_zone: bool,
     /// The replication mode; absent if the node reports none.
@@ -89,8 +91,10 @@ pub(super) struct Node {
     pub(super) node_id: u64,
     #[serde(skip_serializing_if = "String::is_empty")]
     pub(super) name: String,
-    pub(super) role: &'static str,
-    pub(super) standing: &'static str,
+    #[serde(serialize_with = "names::serialize")]
+    pub(super) role: v1::NodeRole,
+    #[serde(serialize_with = "names::serialize")]
+    pub(super) standing: v1::Standing,
     /// Whether it was promoted, but does not vote yet; absent if not.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(super) promotion_pending: bool,
@@ -145,6 +149,10 @@ pub(super) struct NodeReport {
 }
 
 impl Status {
+    pub(super) fn mode(&self) -> Mode {
+        self.replication.as_ref().map_or(Mode::Unknown, Replication::mode)
+    }
+
     /// Queries the cluster. With `pinned`, shows the view of that one node.
     pub(super) async fn of(client: &Client, pinned: bool) -> Result<Self, twinkeep_client::Error> {
         Self::with_endpoints(client, pinned, &[]).await
@@ -171,17 +179,12 @@ impl Status {
         let zones = by_zone(nodes.collect());
         let replication = seen.replication.as_ref().map(Replication::of);
         // The verdict is about the cluster, also if a pinned node has lost its leader.
-        let leads = |view: &&v1::GetStatusResponse| {
+        let leads = |view: &v1::GetStatusResponse| {
             view.observations.as_ref().is_some_and(|observed| observed.leader_confirmed)
         };
-        let leader = views.iter().find(leads).map_or(seen.leader_node_id, |view| view.node_id);
+        let has_leader = seen.leader_node_id != 0 || views.iter().any(leads);
         Ok(Self {
-            health: match seen.single_zone {
-                true => Health::of_single_zone(&zones, &survey, leader),
-                false => {
-                    Health::of(&zones, &survey, leader, &seen.majority_zone, replication.as_ref())
-                }
-            },
+            health: health::verdict(&seen, &zones, &survey, has_leader),
             single_zone: seen.single_zone,
             replication,
             leadership: Leadership::of(seen.leadership),
@@ -259,8 +262,8 @@ impl Node {
         let node = Self {
             node_id: member.node_id,
             name: member.name.clone(),
-            role: v1::NodeRole::name(member.role),
-            standing: v1::Standing::name(member.standing),
+            role: member.role(),
+            standing: member.standing(),
             promotion_pending: member.promotion_pending,
             leads: member.node_id == seen.leader_node_id,
             client_address: place.client_address.clone(),
@@ -281,12 +284,12 @@ impl Node {
 
     /// Whether it is a witness, which has no callers.
     pub(super) fn is_witness(&self) -> bool {
-        self.role == "WITNESS"
+        self.role == v1::NodeRole::Witness
     }
 
     /// Whether quorums count its vote.
     pub(super) fn votes(&self) -> bool {
-        self.standing == "VOTER" && !self.promotion_pending
+        self.standing == v1::Standing::Voter && !self.promotion_pending
     }
 
     /// Whether the node responded or is reachable by its peers; `None` if no queried node can know.
@@ -296,10 +299,6 @@ impl Node {
 }
 
 impl NodeReport {
-    pub(super) fn uses_keys(&self) -> bool {
-        !self.sealed && !self.disk_unconfirmed && !self.needs_migration && !self.grace_ended
-    }
-
     fn of(address: String, status: v1::GetStatusResponse) -> Self {
         let seal = status.seal.unwrap_or_default();
         Self {

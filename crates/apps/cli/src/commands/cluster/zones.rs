@@ -4,7 +4,10 @@ use std::io::{self, Write};
 
 use serde::Serialize;
 use twinkeep_client::v1;
+use twinkeep_doctor::facts::Mode;
+use twinkeep_doctor::verdict::OwnState;
 
+use super::health::own_state;
 use super::status::{Status, Zone};
 use crate::context::Context;
 use crate::service::idempotent;
@@ -141,8 +144,13 @@ impl Drained {
     /// Nodes do not know the state of each other's audit logs, so the service cannot check this.
     fn check_audit_logs(&mut self, status: &Status) {
         let others = status.zones.iter().filter(|other| other.zone != self.zone);
-        let reports = others.flat_map(|zone| &zone.nodes).filter_map(|node| node.own.as_ref());
-        let blocked = reports.filter(|own| own.uses_keys()).map(|own| own.audit_blocked);
+        let nodes = others.flat_map(|zone| &zone.nodes);
+        let blocked = nodes.filter_map(|node| {
+            let mut own = own_state(node, &status.survey)?;
+            let is_blocked = std::mem::take(&mut own.readiness.is_audit_blocked);
+            // Only nodes that would serve with a working audit log count.
+            own.uses_keys().then_some(is_blocked)
+        });
         self.audit_blocked = blocked.reduce(|all, next| all && next);
     }
 
@@ -226,15 +234,15 @@ impl Row {
     fn of(zone: &Zone, status: &Status) -> Self {
         let healthy = zone.nodes.iter().filter(|node| {
             node.is_up() == Some(true)
-                && node.own.as_ref().is_none_or(|own| own.uses_keys() && !own.audit_blocked)
+                && own_state(node, &status.survey).is_none_or(OwnState::uses_keys)
                 && !status.survey.disks.contains_key(&node.node_id)
         });
         let leader = zone.nodes.iter().find(|node| node.leads).map(|node| node.node_id);
         let is_data = zone.nodes.iter().any(|node| !node.is_witness());
-        let mode = status.replication.as_ref().map(|replication| match replication.mode {
+        let mode = status.replication.as_ref().map(|replication| match replication.mode() {
             _ if !is_data => "WITNESS",
-            "DEGRADED" if replication.zone == zone.zone => "LOST",
-            "RECOVERING" if replication.zone == zone.zone => "RECOVERING",
+            Mode::Degraded(lost) if lost == zone.zone => "LOST",
+            Mode::Recovering(behind) if behind == zone.zone => "RECOVERING",
             _ => "SYNC",
         });
         let until =
@@ -282,7 +290,7 @@ mod tests {
     #[test]
     fn zones_are_listed_with_their_nodes_and_leadership() {
         let mut status = status();
-        let (mode, zone, since) = ("DEGRADED", "b".to_owned(), None);
+        let (mode, zone, since) = (v1::ReplicationMode::Degraded, "b".to_owned(), None);
         status.replication = Some(Replication { mode, zone, since });
         status.leadership.preferred_zone = Some("a".to_owned());
         status.leadership.drained_zone = Some("b".to_owned());

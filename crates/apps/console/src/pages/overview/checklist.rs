@@ -14,7 +14,7 @@ pub(super) async fn card(
     health: &Health,
     instances: &[v1::Instance],
 ) -> Option<Card> {
-    if !health.takes_writes || !r.may(P::CreateInstance, On::Cluster) {
+    if !health.verdict.service.writes_work || !r.may(P::CreateInstance, On::Cluster) {
         return None;
     }
     let callers = client.list_role_bindings(Default::default()).await.ok()?;

@@ -8,13 +8,15 @@ mod traffic;
 use std::time::Duration;
 
 use twinkeep_core::access::Permission;
+use twinkeep_doctor::facts::Mode;
+use twinkeep_doctor::verdict::Outage;
 
 use super::directory::Directory;
 use super::operations::seals::Seals;
 use crate::health::{Backup, Health, Loss, Lost, Node, Role, State, Zone};
 use crate::problem::{Problem, Result};
 use crate::request::{On, Reply, Request};
-use crate::view::{Block, Card, Cell, Page, Tone, facts, node_label, number, row, words};
+use crate::view::{Block, Card, Cell, Page, Tone, facts, node_label, number, row};
 
 pub(super) async fn show(r: &Request<'_>) -> Result<Reply> {
     let mut page = Page::new(t!("overview"), "");
@@ -56,7 +58,7 @@ pub(super) async fn show(r: &Request<'_>) -> Result<Reply> {
     page.cards.extend(outage.is_none().then(|| readiness(&health)));
     page.cards.push(summary(&health));
     page.cards.extend(health.zones.iter().map(|one| {
-        let card = zone(one, health.takes_writes);
+        let card = zone(one, health.verdict.service.writes_work);
         match health.zones.len() {
             1 => card,
             2 => card.half(),
@@ -64,7 +66,7 @@ pub(super) async fn show(r: &Request<'_>) -> Result<Reply> {
         }
     }));
     page.cards.extend(traffic::charts(&health.traffic));
-    page.cards.extend(health.takes_writes.then(|| losses(&health.losses)));
+    page.cards.extend(health.verdict.service.writes_work.then(|| losses(&health.losses)));
     page.cards.extend(notes);
     Ok(page.into())
 }
@@ -83,7 +85,7 @@ fn is_lost(zone: &Zone) -> bool {
 }
 
 fn is_sealed(health: &Health) -> bool {
-    health.findings.iter().any(|one| one.code == "all-sealed")
+    health.verdict.outage == Some(Outage::AllSealed)
 }
 
 /// Describes what does not work right now.
@@ -91,17 +93,14 @@ fn outage(health: &Health) -> Option<(String, &'static str)> {
     if is_sealed(health) {
         return Some((t!("overview-sealed").to_owned(), t!("overview-sealed-text")));
     }
-    if !health.uses_keys {
+    if !health.verdict.service.keys_usable {
         return Some((t!("overview-down").to_owned(), t!("overview-down-text")));
     }
-    if !health.takes_writes {
+    if !health.verdict.service.writes_work {
         return Some((t!("overview-no-writes").to_owned(), t!("overview-no-writes-text")));
     }
-    let is_down = |zone: &&Zone| {
-        states(zone).next().is_some() && states(zone).all(|state| state != State::Up)
-    };
-    let down = health.zones.iter().find(is_down)?;
-    Some((t!("overview-zone-down", zone = down.name), t!("overview-zone-down-text")))
+    let zone = health.verdict.zone_not_serving.as_ref()?;
+    Some((t!("overview-zone-down", zone = zone), t!("overview-zone-down-text")))
 }
 
 fn readiness(health: &Health) -> Card {
@@ -131,7 +130,9 @@ fn rates(limits: [Option<u32>; 2]) -> String {
 fn summary(health: &Health) -> Card {
     let nodes =
         || health.zones.iter().flat_map(|zone| zone.nodes.iter().map(move |node| (zone, node)));
-    let leader = match nodes().find(|(_, node)| health.takes_writes && node.role == Role::Leader) {
+    let leader = match nodes()
+        .find(|(_, node)| health.verdict.service.writes_work && node.role == Role::Leader)
+    {
         Some((zone, node)) => {
             t!("overview-node-in", id = node_label(node.id, &node.name), zone = zone.name).into()
         }
@@ -140,11 +141,12 @@ fn summary(health: &Health) -> Card {
     };
     let replication = match health.replication {
         _ if health.is_single_zone => Cell::from(t!("overview-single-zone")),
-        "" => Cell::from(t!("unknown")),
+        Mode::Unknown => Cell::from(t!("unknown")),
         // The leader records the loss of a zone only after a few seconds.
-        "SYNC" if health.zones.iter().any(is_lost) => Cell::from(t!("unknown")),
-        "SYNC" => Cell::badge(Tone::Good, t!("REPLICATION_SYNC")),
-        other => Cell::badge(Tone::Warn, words(&format!("REPLICATION_{other}"), "REPLICATION_")),
+        Mode::Sync if health.zones.iter().any(is_lost) => Cell::from(t!("unknown")),
+        Mode::Sync => Cell::badge(Tone::Good, t!("REPLICATION_SYNC")),
+        Mode::Degraded(_) => Cell::badge(Tone::Warn, t!("REPLICATION_DEGRADED")),
+        Mode::Recovering(_) => Cell::badge(Tone::Warn, t!("REPLICATION_RECOVERING")),
     };
     let backup = match &health.backup {
         Backup::Unscheduled => Cell::badge(Tone::Warn, t!("overview-backup-none")),

@@ -8,7 +8,7 @@ use futures::future::join_all;
 use time::OffsetDateTime;
 use twinkeep_client::{Client, v1};
 use twinkeep_doctor::Remedy;
-use twinkeep_doctor::facts::{Certificate, Facts, Hsm, Machine, Mode, Node, NodeReport, Peer};
+use twinkeep_doctor::facts::{Certificate, Facts, Hsm, Machine, Node, NodeReport, Peer};
 use twinkeep_files::input;
 use twinkeep_pki::{Facts as CertificateFacts, pem};
 
@@ -79,7 +79,7 @@ pub(super) async fn facts(
         nodes: nodes.collect(),
         survey: status.survey.clone(),
         is_single_zone: status.single_zone,
-        mode: mode(status),
+        mode: status.mode(),
         mode_since: status.replication.as_ref().and_then(|r| r.since.clone()).unwrap_or_default(),
         preferred_zone: leadership.preferred_zone.clone(),
         drained_zone: leadership.drained_zone.clone(),
@@ -146,6 +146,7 @@ fn member(zone: &str, node: &Seen, response: Option<&v1::DiagnoseResponse>) -> N
         zone: zone.to_owned(),
         is_witness: node.is_witness(),
         is_voter: node.votes(),
+        is_promotion_pending: node.promotion_pending,
         is_up: if response.is_some() { Some(true) } else { node.is_up() },
         behind: node.entries_behind,
         snapshot_percent: node.snapshot_percent,
@@ -252,18 +253,6 @@ fn witness_machine(said: &v1::PeerMachine) -> Machine {
         log_sync_p99_us: said.log_sync_p99_us,
         disk: (said.disk_size_bytes, said.disk_free_bytes),
         certificates: vec![renewed_certificate(&end)],
-    }
-}
-
-fn mode(status: &Status) -> Mode {
-    match &status.replication {
-        Some(replication) => match replication.mode {
-            "SYNC" => Mode::Sync,
-            "DEGRADED" => Mode::Degraded(replication.zone.clone()),
-            "RECOVERING" => Mode::Recovering(replication.zone.clone()),
-            _ => Mode::Unknown,
-        },
-        None => Mode::Unknown,
     }
 }
 

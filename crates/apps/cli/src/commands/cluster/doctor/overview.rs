@@ -5,6 +5,7 @@ use std::time::Duration;
 use twinkeep_cli_base::view::schedule::ScheduleView;
 use twinkeep_client::Client;
 use twinkeep_console::health::{Backup, Finding, Health, Loss, Lost, Node, Role, State, Zone};
+use twinkeep_doctor::facts::Mode;
 use twinkeep_doctor::{Level, Report};
 
 use super::super::status::{self, Status};
@@ -26,8 +27,7 @@ pub(crate) async fn overview(client: &Client) -> anyhow::Result<Health> {
 async fn survey(client: &Client) -> anyhow::Result<Health> {
     let status = Status::of(client, false).await?;
     let (facts, diagnoses) = collect::facts(client, &status, None).await?;
-    let Report { survives, findings, service, .. } = Report::of(&facts);
-    let takes_writes = service.writes_work;
+    let Report { survives, findings, verdict, .. } = Report::of(&facts);
     let zones = status.zones.iter().map(|zone| Zone {
         name: zone.zone.clone(),
         cidr: zone.cidr.clone(),
@@ -55,15 +55,13 @@ async fn survey(client: &Client) -> anyhow::Result<Health> {
         reference: one.parts.remedy.reference,
     });
     Ok(Health {
-        takes_writes,
-        uses_keys: service.keys_usable,
         is_single_zone: status.single_zone,
         // Without a leader, the last recorded mode says nothing about the present.
-        replication: status
-            .replication
-            .as_ref()
-            .filter(|_| takes_writes && facts.is_mode_known())
-            .map_or("", |one| one.mode),
+        replication: match verdict.service.writes_work && facts.is_mode_known() {
+            true => facts.mode,
+            false => Mode::Unknown,
+        },
+        verdict,
         cluster_version: status.cluster_version,
         timing_profile: status.timing_profile.clone(),
         rate_limits: status.rate_limits.unwrap_or_default().rates(),
