@@ -125,3 +125,34 @@ fn revocation_is_called_effective_only_when_no_node_honors_the_old_access() -> a
         until_served(&app, &key_id).await.context("zone b serves no calls")
     })
 }
+
+/// It replaced the policy by what the node that was cut off had of it.
+#[test]
+fn revoke_all_keeps_a_deny_that_the_nearest_node_lacks() -> anyhow::Result<()> {
+    among_clients(async |network| {
+        let Some(network) = network else { return Ok(()) };
+        let cluster = Cluster::small_with(&["--namespaces", network.beginning()]).await?;
+        let [a, b] = [cluster.node("a1")?, cluster.node("b1")?].map(|node| node.client_address);
+        let at_a = format!("twinkeep --as admin --endpoint {a} --timeout 5s access");
+        let put = format!("{at_a} put-policy --caller ann --instance main --file");
+        cluster.succeeds(&format!(
+            r#"allow='{{"Effect": "Allow", "Action": "kms:*", "Resource": "*"}}'
+               deny='{{"Effect": "Deny", "Action": "kms:*", "Resource": "secret/payroll"}}'
+               echo "{{\"Statement\": [$allow]}}" >allow.json
+               echo "{{\"Statement\": [$allow, $deny]}}" >both.json
+               twinkeep --config b.toml context set b --endpoint a={a} --endpoint b={b} --zone b \
+                   --root callers/endpoint-root.pem --certificate callers/admin.pem \
+                   --private-key callers/admin.key
+               {put} allow.json"#
+        ))?;
+        cluster.until_caught_up().await?;
+        network.inject(Fault::Isolated("b"))?;
+        eventually(|| cluster.fails(&format!("{put} both.json"), 6, "not in force"))?;
+
+        let revoke = "twinkeep --config b.toml --context b --timeout 10s access revoke ann --all";
+        cluster.shell(revoke)?;
+        let left = cluster.succeeds(&format!("{at_a} get-policy --caller ann --instance main"))?;
+        ensure!(left.contains("payroll") && !left.contains("Allow"), "{left}");
+        Ok(())
+    })
+}

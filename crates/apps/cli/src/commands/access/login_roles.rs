@@ -112,7 +112,6 @@ impl Which {
 }
 
 impl Put {
-    /// Also returns the caller's access beforehand, unless the role had that caller already.
     async fn run(self, client: &Client) -> anyhow::Result<v1::PutLoginRoleResponse> {
         let (name, caller) = (Some(self.which.wire()), self.caller);
         let mut role = v1::LoginRole { name, caller, ..self.settings.blank() };

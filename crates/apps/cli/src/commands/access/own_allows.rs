@@ -6,6 +6,7 @@ use twinkeep_client::{Client, Error, v1};
 
 use super::login_roles::assumed_by;
 use super::policies::{self, Holder, Policy};
+use crate::service::newest_state;
 
 /// Whether a change is effective everywhere, and where it is not.
 type Reach = (bool, Vec<v1::PendingZone>);
@@ -13,6 +14,8 @@ type Reach = (bool, Vec<v1::PendingZone>);
 /// Removes the Allow statements from a caller's own policies, and keeps their Denies. Returns the
 /// reach of a change that is pending, if there is one.
 pub(super) async fn remove(client: &Client, caller: &str) -> anyhow::Result<Option<Reach>> {
+    // The policies are replaced, so a Deny that the responding node lacks would be lost.
+    newest_state::require(client).await;
     let mut policies = own(client, caller).await?;
     policies.retain(|policy| policy.statements().iter().any(allows));
     // Together, so that each is stored while the others wait for a node that is cut off.

@@ -89,7 +89,8 @@ pub(crate) async fn rewrap(
         );
     }
     let client = context.client()?;
-    rewrap::require_newest_state(&client).await;
+    // A node that lacks a rotation, or the move of an alias, would rewrap to the former version.
+    crate::service::newest_state::require(&client).await;
     if !to.is_empty() {
         rewrap::check_destination(&client, to, pairs).await?;
     }

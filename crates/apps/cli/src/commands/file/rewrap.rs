@@ -3,7 +3,6 @@
 use std::fs::{self, File, Metadata};
 use std::os::unix::fs::{MetadataExt as _, fchown};
 use std::path::Path;
-use std::time::Duration;
 
 use anyhow::{Context as _, bail, ensure};
 use rustix::fs::{XattrFlags, fremovexattr, fsetxattr, getxattr, listxattr};
@@ -18,21 +17,6 @@ use crate::system::draft::Draft;
 
 /// Linux's limit for the value of an extended attribute, and for the list of their names.
 const XATTR_BYTES_MAX: usize = 64 << 10;
-/// How long each node has to show its state.
-const NODE_LIMIT: Duration = Duration::from_secs(2);
-
-/// Makes later calls wait for the newest state that any node shows. A node that lacks a rotation,
-/// or the move of an alias, would rewrap to the key version that the user wants to leave.
-pub(super) async fn require_newest_state(client: &Client) {
-    let ask = |node: Client| async move {
-        node.with_deadline(NODE_LIMIT).get_caller_identity(Default::default()).await
-    };
-    // Behind a load balancer, no node may be reachable at its own address.
-    let responses = client.at_every_node(ask).await.unwrap_or_default();
-    for response in responses.into_iter().filter_map(|(_, response)| response.ok()) {
-        client.require_state_index(response.state_index);
-    }
-}
 
 /// Fails if nothing can be encrypted under the destination key, so that the error is not repeated
 /// for each file.
