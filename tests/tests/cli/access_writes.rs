@@ -156,3 +156,22 @@ async fn revoke_all_stores_every_removal_before_it_waits() -> anyhow::Result<()>
     ensure!(!left.contains("encrypt-only") && !left.contains("secret-reader"), "{left}");
     Ok(())
 }
+
+/// It succeeded, and later commands ran as another caller.
+#[tokio::test(flavor = "multi_thread")]
+async fn login_that_the_environment_would_override_is_refused() -> anyhow::Result<()> {
+    let cluster = Cluster::start_with(&["--topology", "1"]).await?;
+    cluster.succeeds(&format!(
+        "{TOOLS}access login-role put approle/web --caller web --role-id web --cluster-wide
+         access secret-id create approle/web --cluster-wide -o secret-id
+         access create-token app -o other.token
+         twinkeep --config own.toml context set own --root callers/endpoint-root.pem --endpoint {}",
+        cluster.node("a1")?.client_address
+    ))?;
+    let login = "TWINKEEP_TOKEN_FILE=other.token twinkeep --config own.toml login --role-id web \
+                 --secret-id-file secret-id";
+    cluster.succeeds("twinkeep --config own.toml context use own")?;
+    cluster.fails(login, 2, "would override")?;
+    // The variable does not apply to a context that is named.
+    cluster.succeeds(&format!("{login} --context own")).map(drop)
+}

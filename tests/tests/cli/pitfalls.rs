@@ -235,9 +235,9 @@ async fn plaintext_is_not_written_under_a_temporary_name() -> anyhow::Result<()>
     }
     cluster.succeeds(&without_proc(
         "mkdir out; echo text >m; twinkeep encrypt --key $KEY m -o file
-         twinkeep crypto encrypt --key $KEY m -o small",
+         twinkeep crypto encrypt --key $KEY m -o small; twinkeep secret create db <m",
     ))?;
-    for command in ["decrypt file", "crypto decrypt small"] {
+    for command in ["decrypt file", "crypto decrypt small", "secret get db"] {
         cluster.fails(&without_proc(&format!("twinkeep {command} -o out/m")), 1, "O_TMPFILE")?;
         let printed = cluster.succeeds(&without_proc(&format!("twinkeep {command} -o -")))?;
         ensure!(printed.trim() == "text", "{printed}");

@@ -11,7 +11,7 @@ use twinkeep_core::clock::Utc;
 use twinkeep_files::text::is_unsafe;
 pub use twinkeep_files::text::plain;
 use twinkeep_report::Report;
-use twinkeep_sysmem::draft::{Draft, Existing};
+use twinkeep_sysmem::draft::{Draft, Existing, check_unnamed};
 
 use crate::ui::yaml;
 
@@ -250,10 +250,12 @@ impl Sink {
         }
     }
 
-    /// Writes bytes; a new file can be read by its owner alone if it is `private`.
+    /// Writes bytes. If they are `private`, only the owner can read the file, and no killed process
+    /// leaves a copy behind.
     pub fn write(&self, bytes: &[u8], private: bool) -> anyhow::Result<()> {
         match self.path() {
-            Some(path) => replace(path, bytes, if private { 0o600 } else { 0o644 }),
+            Some(path) if private => replace_with(path, bytes, 0o600, check_unnamed),
+            Some(path) => replace(path, bytes, 0o644),
             None => Ok(print(bytes)?),
         }
     }

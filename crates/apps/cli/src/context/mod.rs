@@ -120,7 +120,7 @@ impl Context {
         Self { config, context, ..self }
     }
 
-    fn selector(&self) -> Selector {
+    pub(crate) fn selector(&self) -> Selector {
         Selector { config: self.config.clone(), context: self.context.clone() }
     }
 

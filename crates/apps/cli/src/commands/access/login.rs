@@ -50,6 +50,15 @@ impl Login {
             None => {
                 let name = token_context(context)?;
                 let path = context.file_path()?.with_extension(format!("{name}.token"));
+                let stored = Config { token_file: Some(path.clone()), ..Config::default() };
+                let used = context.selector().with_environment_token(stored).token_file;
+                if used.as_ref() != Some(&path) {
+                    bail!(Usage(
+                        "$TWINKEEP_TOKEN_FILE would override the new token; unset it, or pass \
+                         --out \"$TWINKEEP_TOKEN_FILE\""
+                            .to_owned()
+                    ));
+                }
                 (Some(name), path)
             }
         };
@@ -82,9 +91,6 @@ impl Login {
             let mut edit = Edit::open(&context.file_path()?)?;
             edit.set(&name, &Config { token_file: Some(path), ..Config::default() })?;
             edit.save()?;
-            if std::env::var_os("TWINKEEP_TOKEN_FILE").is_some_and(|path| !path.is_empty()) {
-                eprintln!("twinkeep: warning: $TWINKEEP_TOKEN_FILE overrides this token; unset it");
-            }
         }
         show(context.format(), &view)
     }
