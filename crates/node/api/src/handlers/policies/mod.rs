@@ -268,14 +268,18 @@ fn denied_keys(policy: &Policy) -> impl Iterator<Item = KeyId> {
 }
 
 impl Policies {
-    /// Refuses a Deny that would deny nothing, because its key is not in the policy's scope. A key
-    /// that the stored policy denies may have been destroyed since.
-    async fn check_denied_keys(
+    /// Refuses a Deny that would deny nothing, because its key is not in the policy's scope, and a
+    /// path's `deny` that another statement undoes. A key that the stored policy denies may have
+    /// been destroyed since.
+    async fn check_denies(
         &self,
         call: &AdmittedCall,
         place: &PolicyLocation,
         policy: &Policy,
     ) -> Result<(), CallError> {
+        if let Some(problem) = vault_warnings::first_undone_deny(policy) {
+            return Err(Invalid::Text { field: "document", problem }.into());
+        }
         if !matches!(place.target, Target::Caller(..)) || denied_keys(policy).next().is_none() {
             return Ok(());
         }
@@ -310,7 +314,7 @@ impl Handle<op::PutPolicy> for Policies {
             self.changes.control().catch_up(call.deadline()).await?;
         }
         let policy = content(call, &place, document, template, resources, principals)?;
-        self.check_denied_keys(call, &place, &policy).await?;
+        self.check_denies(call, &place, &policy).await?;
         let (token, warnings) =
             (self.changes.token(call, request)?, warnings(call, &place, &policy)?);
         let (adds, may_list) = (!template.is_empty() && !request.replace, may_list(call, &place)?);

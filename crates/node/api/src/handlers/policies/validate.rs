@@ -124,7 +124,11 @@ impl Handle<op::ValidatePolicy> for Policies {
         }
         let place = place(call, request.target.as_ref(), &template.to_ascii_lowercase())?;
         let mut response = v1::ValidatePolicyResponse::default();
-        match content(call, &place, document, template, resources, principals) {
+        let checked = async {
+            let policy = content(call, &place, document, template, resources, principals)?;
+            self.check_denies(call, &place, &policy).await.map(|()| policy)
+        };
+        match checked.await {
             Ok(policy) => {
                 let stored = place.stored(&*self.changes.control().view())?.0;
                 let old = stored.as_ref().filter(|_| !request.replace);

@@ -69,30 +69,45 @@ fn missing_actions(acl: &VaultAcl, engine: MountEngine, actions: PermissionSet) 
     acl.rules.iter().filter_map(warning).collect()
 }
 
-/// Finds the rules that are not in the statement of a mount that they match.
-fn misplaced(acl: &VaultAcl, others: &[&VaultAcl]) -> Vec<String> {
-    let mut warnings = Vec::new();
-    for (pattern, granted) in &acl.rules {
-        let misses = |other: &&&VaultAcl| {
+/// Describes the first `deny` that would not restrict the caller.
+pub(super) fn first_undone_deny(policy: &Policy) -> Option<String> {
+    let acls = || {
+        let all = policy.statements().iter().enumerate();
+        all.flat_map(|(index, one)| one.vault_acls().map(move |acl| (index, acl)))
+    };
+    let others: Vec<_> = acls().map(|(_, acl)| acl).collect();
+    acls().find_map(|(index, acl)| {
+        undone_denies(acl, &others).next().map(|text| format!("Statement[{index}]: {text}"))
+    })
+}
+
+/// Finds the denies that another statement lacks, although they match its mount.
+fn undone_denies(acl: &VaultAcl, others: &[&VaultAcl]) -> impl Iterator<Item = String> {
+    let denies = acl.rules.iter().filter(|(_, granted)| granted.is_empty());
+    denies.filter_map(|(pattern, _)| {
+        let other = others.iter().find(|other| {
             touches(pattern, other.mount.as_str()) && !other.rules.contains_key(pattern)
-        };
-        if !touches(pattern, acl.mount.as_str()) {
-            warnings.push(format!(
-                "the rule for {pattern:?} has no effect, because it is outside the mount {}; move \
-                 it to the statement of its own mount",
-                acl.mount
-            ));
-        } else if granted.is_empty()
-            && let Some(other) = others.iter().find(misses)
-        {
-            warnings.push(format!(
-                "the deny on {pattern:?} does not restrict another statement for the mount {}; \
-                 add it there too",
-                other.mount
-            ));
-        }
-    }
-    warnings
+        })?;
+        Some(format!(
+            "the deny on {pattern:?} does not restrict another statement for the mount {}; add it \
+             there too",
+            other.mount
+        ))
+    })
+}
+
+/// Finds the rules that are not in the statement of a mount that they match. Only a policy of an
+/// earlier release has some.
+fn misplaced(acl: &VaultAcl, others: &[&VaultAcl]) -> Vec<String> {
+    let outside = acl.rules.keys().filter(|pattern| !touches(pattern, acl.mount.as_str()));
+    let warning = |pattern| {
+        format!(
+            "the rule for {pattern:?} has no effect, because it is outside the mount {}; move it \
+             to the statement of its own mount",
+            acl.mount
+        )
+    };
+    outside.map(warning).chain(undone_denies(acl, others)).collect()
 }
 
 fn lists(acl: &VaultAcl) -> Vec<String> {

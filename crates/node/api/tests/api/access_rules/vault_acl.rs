@@ -86,3 +86,24 @@ async fn invalid_rules_are_refused() {
         node.fails("admin", "PutPolicy", request, "INVALID_FIELD", problem).await;
     }
 }
+
+#[tokio::test]
+async fn deny_that_would_deny_nothing_is_refused_and_fails_validation() {
+    let node = &Json::start().await;
+    let readers = |paths| rules("Vault:kv:secret", paths);
+    let narrow = readers(json!({"secret/data/*": "read", "secret/data/prod/*": "deny"}));
+    let foreign = create_key(node, "other", "alias/foreign").await;
+    let foreign = foreign.as_str().unwrap();
+    let target = json!({"caller": "job", "name": "own", "instanceId": "main"});
+    for (statements, words) in [
+        (json!([narrow, readers(json!({"secret/data/*": "update"}))]), "add it there too"),
+        (json!([statement("Deny", "Decrypt", &format!("key/{foreign}"))]), "would deny nothing"),
+    ] {
+        let document = json!({"Statement": statements}).to_string();
+        let request = json!({"target": target, "document": document});
+        let checked = node.ok("admin", "ValidatePolicy", request.clone()).await;
+        assert!(checked["problem"].as_str().is_some_and(|all| all.contains(words)), "{checked}");
+        node.fails("admin", "PutPolicy", request, "INVALID_FIELD", words).await;
+    }
+    node.policy(target, json!([narrow, narrow])).await;
+}

@@ -138,7 +138,8 @@ async fn rules_without_effect_are_refused_or_reported() {
 
     let everywhere = rules(KV, json!({"*": "read", "+/keys/a": "deny"}));
     let transit = rules(TRANSIT, json!({"*": "read"}));
-    assert!(warnings(node, &[everywhere, transit]).await.contains("+/keys/a"));
+    node.fails("admin", "PutPolicy", put(&[everywhere, transit]), "INVALID_FIELD", "+/keys/a")
+        .await;
     let disputed = rules(KV, json!({"secret/*": "read", "secret/metadata/a/*": "list"}));
     assert!(warnings(node, &[disputed]).await.contains("secret/metadata/a/"));
     let outdated = rules("Vault:kv1:secret", json!({"secret/a": "read"}));
