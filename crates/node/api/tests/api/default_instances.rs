@@ -3,14 +3,17 @@
 use serde_json::{Value, json};
 use twinkeep_core::access::Role;
 use twinkeep_core::id::InstanceId;
+use twinkeep_core::instance::{InstanceChange, InstanceEdit};
 use twinkeep_core::lifecycle::DAY_MS;
+use twinkeep_core::outcome::Outcome;
 use twinkeep_core::policy::Usage;
-use twinkeep_core::record::{Binding, Record as _};
+use twinkeep_core::record::{Binding, InstanceRecord, Record as _};
 use twinkeep_pipeline::ports::ControlPlane as _;
 use twinkeep_proto::v1::{self, KeySpec};
 use twinkeep_state::command::Command;
 
 use crate::jwt::{Signer, with_keys};
+use crate::lifecycle::pass_days;
 use crate::node::{Json, MAIN, OTHER, START_MS, caller, on_instance};
 use crate::vault::Vault;
 
@@ -377,4 +380,39 @@ async fn foreign_alias_does_not_change_the_record_of_a_call_without_the_permissi
         let shown: Vec<_> = record.resources.listed().iter().map(ToString::to_string).collect();
         assert!(record.instance == MAIN && shown.contains(&own), "{rpc}: {record:?}");
     }
+}
+
+#[tokio::test]
+async fn released_default_is_named_as_the_cause() {
+    let (node, _, foreign) = tenants().await;
+    node.ok("admin", "GrantRoles", key_user("shop", "main")).await;
+    let release = json!({"instanceId": "main", "pendingWindowDays": 7});
+    node.ok("admin", "ReleaseInstance", release).await;
+    pass_days(&node, 7);
+    let continue_release = || {
+        let stored = InstanceRecord::load(&*node.control.view(), &MAIN).unwrap().unwrap();
+        let (edit, expected) = (InstanceEdit::ContinueRelease, stored.revision);
+        let change = InstanceChange::Edit { instance: MAIN, edit, expected };
+        matches!(node.control.apply(None, change.into()).outcome, Outcome::Applied(_))
+    };
+    while continue_release() {}
+    for role in ["ROLE_KEY_USER", "ROLE_KEY_ADMIN"] {
+        let grants = json!([{"role": role, "instanceId": "other"}]);
+        node.ok("eve", "GrantRoles", json!({"caller": "shop", "grants": grants})).await;
+    }
+    let target = json!({"caller": "shop", "instanceId": "other"});
+    node.ok("eve", "PutPolicy", json!({"target": target, "template": "secret-reader"})).await;
+    assert_eq!(defaults(&node).await, [MAIN]);
+
+    for (rpc, body) in [
+        ("Encrypt", json!({"keyId": "alias/new", "plaintext": "eA=="})),
+        ("CreateKey", json!({"spec": "KEY_SPEC_AES_256"})),
+        ("GetSecretValue", json!({"name": "db"})),
+    ] {
+        node.fails("shop", rpc, body, "PERMISSION_DENIED", "default instance has been").await;
+    }
+    assert_eq!(encrypts_under(&node, "other/alias/orders").await, foreign);
+    let set = json!({"caller": "shop", "instanceIds": ["other"]});
+    node.ok("admin", "SetDefaultInstances", set).await;
+    assert_eq!(encrypts_under(&node, "alias/orders").await, foreign);
 }

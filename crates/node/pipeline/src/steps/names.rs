@@ -177,6 +177,20 @@ impl AdmittedCall {
         NameScope::of(self.records(), &self.audit_record.peer, &self.caller, self.permission())
     }
 
+    /// Explains why a name was not found, if it was sought only in a default instance that has been
+    /// released. That default stays, so that a new instance cannot take over the caller's names.
+    pub(super) fn check_default_exists(&self, scope: &NameScope<'_>) -> Result<(), CallError> {
+        let defaults = &self.caller.binding.attached.defaults.instances;
+        let Some(default) = scope.only().filter(|id| defaults.contains(id)) else { return Ok(()) };
+        if self.records().instance(default)?.is_some_and(|found| found.is_released()) {
+            return Err(CallError::NeedsMoreAccess(
+                "the caller's default instance has been released; name an instance (--instance), \
+                 or ask a cluster admin to run `twinkeep access set-default-instances`",
+            ));
+        }
+        Ok(())
+    }
+
     /// Returns the default instance that the caller has from the rule of its JWT.
     pub fn rule_default(&self) -> Option<InstanceId> {
         rule_default(&self.audit_record.peer, &self.caller)
@@ -211,7 +225,9 @@ impl AdmittedCall {
         &self,
         is_usable: impl Fn(InstanceId) -> bool,
     ) -> Result<InstanceId, CallError> {
-        let candidates = match self.name_scope()? {
+        let scope = self.name_scope()?;
+        self.check_default_exists(&scope)?;
+        let candidates = match scope {
             NameScope::All => {
                 let all = self.records().instances()?;
                 self.narrowed(all.unreleased().iter(), is_usable)?
@@ -301,6 +317,7 @@ impl AdmittedCall {
         }
         let Some(found) = first else {
             self.audit_record.annotate(|fields| fields.instance = fields.instance.or(scope.only()));
+            self.check_default_exists(&scope)?;
             return Err(self.missing(
                 "a key with the alias",
                 alias.to_string(),

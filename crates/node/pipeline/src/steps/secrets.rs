@@ -37,6 +37,7 @@ impl AdmittedCall {
         let named = instance.or(scope.only());
         self.audit_record.annotate(|fields| fields.instance = named.or(fields.instance));
         self.searched.lock().insert(named.unwrap_or(InstanceId::CLUSTER));
+        self.check_default_exists(&scope)?;
         let no_tags = Tags::new();
         let would_allow = |instance| self.allows(Subject::NewSecret(instance, name, &no_tags));
         let by_role = self.caller.binding.grants.iter().filter_map(|grant| {
