@@ -31,7 +31,7 @@ def check_versions(client):
     assert has(read(client, "app/db"), data=None)["metadata"]["deletion_time"]
     has(read(client, "app/db", version=1), data=data)
     kv.destroy_secret_versions("app/db", [1, 9])
-    kv.undelete_secret_versions("app/db", [1, 2])
+    assert "not undeleted: 1" in fails(InvalidRequest, kv.undelete_secret_versions, "app/db", [1, 2])
     assert '"destroyed":true' in fails(InvalidPath, read, client, "app/db", version=1)
     has(read(client, "app/db")["data"], more="x")
     has(kv.list_secrets("app")["data"], keys=["db"])

@@ -9,7 +9,7 @@ from http.client import HTTPConnection, HTTPSConnection
 from urllib.parse import unquote
 
 from acl_reference import STRICTER
-from harness import CA, b64, connect, eventually, send
+from harness import CA, as_in_vault, b64, connect, eventually, send
 from migration import migrate, write
 
 ROLES, REQUESTS = 24, 150
@@ -237,7 +237,8 @@ def differential(pair, rng):
 
         for method, path, body in requests:
             bodies = [own[body] if isinstance(body, tuple) else body for own in ciphertexts]
-            expected, actual = send(old, method, path, bodies[0]), send(new, method, path, bodies[1])
+            expected = send(old, method, path, bodies[0])
+            actual = as_in_vault(*send(new, method, path, bodies[1]))
             context = f"{policies}\n{notes}\n{method} {path}\nVault:    {expected}\nTwinkeep: {actual}"
             if path.startswith("auth/"):
                 compare_token_request(path, expected, actual, is_plain, context)

@@ -4,8 +4,7 @@ use std::io::Write as _;
 
 use axum::response::{IntoResponse as _, Response};
 use base64::Engine as _;
-use http::{HeaderName, HeaderValue, StatusCode};
-use percent_encoding::{AsciiSet, CONTROLS, percent_encode};
+use http::StatusCode;
 use serde::Serialize;
 use serde_json::{Value, json};
 use twinkeep_core::clock::Utc;
@@ -19,10 +18,6 @@ use crate::http::json_response;
 
 /// Room for the envelope's members that follow the data.
 const ENVELOPE_BYTES: usize = 256;
-const WARNING: HeaderName = HeaderName::from_static("x-twinkeep-warning");
-/// Proxies limit all headers of a response to as little as 4 KiB.
-const WARNING_HEADERS_MAX: usize = 4;
-const WARNING_HEADER_BYTES_MAX: usize = 512;
 
 pub(super) type Outcome = Result<Reply, Error>;
 
@@ -93,22 +88,11 @@ impl Reply {
         Self { lease_s, ..self }
     }
 
-    /// Acknowledges a deletion, with a warning if a node may not enforce it yet.
-    pub(super) fn deleted(is_effective_everywhere: bool) -> Self {
-        if is_effective_everywhere {
-            return Self::empty();
-        }
-        Self::empty().with_warning(
-            "deleted, but an unreachable node may still serve it; see `twinkeep cluster status`",
-        )
-    }
-
     pub(super) fn is_empty(&self) -> bool {
         self.body.is_empty()
     }
 
-    /// Adds a warning. A response without content has it in the header [`WARNING`], because some
-    /// clients accept only a 204.
+    /// Adds a warning to a response with content.
     pub(super) fn with_warning(mut self, warning: impl Into<String>) -> Self {
         self.warnings.push(warning.into());
         self
@@ -131,11 +115,7 @@ impl Reply {
         mount_type: &str,
     ) -> Response {
         if self.is_empty() {
-            let mut response = self.status.into_response();
-            for warning in self.warnings.iter().take(WARNING_HEADERS_MAX) {
-                response.headers_mut().append(WARNING, header_value(warning));
-            }
-            return response;
+            return self.status.into_response();
         }
         // Vault names the engine only with this status.
         let mount_type = if self.status == StatusCode::OK { mount_type } else { "" };
@@ -208,37 +188,7 @@ fn close(json: &mut Vec<u8>, bracket: u8) {
     json.extend_from_slice(&[bracket, b',']);
 }
 
-/// Percent-encodes `%` and all but printable ASCII, and cuts the result to its limit.
-fn header_value(warning: &str) -> HeaderValue {
-    const ESCAPED: &AsciiSet = &CONTROLS.add(b'%');
-    let mut text = String::new();
-    for character in warning.chars() {
-        let len = text.len();
-        text.extend(percent_encode(character.encode_utf8(&mut [0; 4]).as_bytes(), ESCAPED));
-        if text.len() > WARNING_HEADER_BYTES_MAX {
-            text.truncate(len);
-            break;
-        }
-    }
-    HeaderValue::from_str(text.trim()).expect("the text is printable ASCII")
-}
-
 /// Writes a time as RFC 3339, in UTC.
 pub(super) fn time(unix_ms: u64) -> String {
     Utc(unix_ms).to_string()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn warning_headers_are_escaped_and_bounded() {
-        let warnings = std::iter::once("a\r\nb: 1% é".to_owned()).chain(vec!["卷".repeat(999); 9]);
-        let response = warnings.fold(Reply::empty(), Reply::with_warning).into_response(None, "");
-        let values = Vec::from_iter(response.headers().get_all(WARNING));
-        assert_eq!((response.status().as_u16(), values.len()), (204, WARNING_HEADERS_MAX));
-        assert_eq!(values[0], "a%0D%0Ab: 1%25 %C3%A9");
-        assert_eq!(values[1], &"%E5%8D%B7".repeat(56));
-    }
 }

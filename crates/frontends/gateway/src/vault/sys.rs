@@ -227,7 +227,6 @@ async fn put(
 
 async fn unmount(call: &Call<'_>) -> Outcome {
     let remove_mounts = vec![call.arg(0).to_owned()];
-    let done =
-        rpc!(call, UpdateInstanceRequest { instance_id: call.instance_id(), remove_mounts })?;
-    Ok(Reply::deleted(done.effective_everywhere))
+    rpc!(call, UpdateInstanceRequest { instance_id: call.instance_id(), remove_mounts })?;
+    Ok(Reply::empty())
 }

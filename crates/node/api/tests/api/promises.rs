@@ -10,7 +10,7 @@ use twinkeep_proto::v1::KeySpec;
 use crate::front_ends::Site;
 use crate::jwt::{Signer, with_keys};
 use crate::node::{Json, MAIN, OTHER, base64, on_instance};
-use crate::vault::{Vault, WARNING};
+use crate::vault::Vault;
 
 /// Returns the warnings of a response, one on each line.
 fn warnings(response: &Value) -> String {
@@ -21,13 +21,6 @@ fn warnings(response: &Value) -> String {
 #[track_caller]
 fn assert_warns(response: &Value, words: &str) {
     assert!(warnings(response).contains(words), "no warning with `{words}`: {response}");
-}
-
-/// Vault's clients need the 204, so the warning is a header.
-#[track_caller]
-fn assert_204_warns((status, response): (u16, Value), words: &str) {
-    assert_eq!(status, 204, "{response}");
-    assert_warns(&json!({"warnings": response[WARNING]}), words);
 }
 
 /// The node was cut off a moment ago.
@@ -161,14 +154,19 @@ async fn destroyed_version_is_not_reported_as_undeleted() {
 }
 
 #[tokio::test]
-async fn vault_undelete_warns_of_what_stays_unreadable() {
+async fn vault_undelete_fails_if_a_version_stays_unreadable() {
     let node = Json::start().await;
     let ann = vault(&node).await;
     let undelete = async |name: &str, versions: Value| {
         ann.send("PUT", &format!("secret/undelete/{name}"), json!({"versions": versions})).await
     };
-    assert_204_warns(undelete("db", json!([1, 2])).await, "not undeleted: 2");
-    assert_204_warns(undelete("none", json!([1])).await, "does not exist");
+    assert_eq!(ann.send("PUT", "secret/delete/db", json!({"versions": [1]})).await.0, 204);
+    for (name, expected, words) in [("db", 400, "not undeleted: 2"), ("none", 404, "not exist")] {
+        let (status, response) = undelete(name, json!([1, 2])).await;
+        assert_eq!(status, expected, "{response}");
+        assert!(response["errors"][0].as_str().unwrap().contains(words), "{response}");
+    }
+    assert_eq!(ann.send("GET", "secret/data/db?version=1", json!({})).await.0, 200);
     assert_eq!(undelete("db", json!([1])).await, (204, Value::Null));
 }
 

@@ -21,9 +21,6 @@ use crate::node::{Json, MAIN, OTHER, TestNode, on_instance, principal};
 
 type Serve = Box<dyn Fn(http::Request<Full<Bytes>>) -> BoxFuture<'static, (u16, Value)>>;
 
-/// The header with the warnings of a 204, which [`Vault`] returns as a member of the response.
-pub(crate) const WARNING: &str = "x-twinkeep-warning";
-
 /// A Vault client.
 pub(crate) struct Vault {
     serve: Serve,
@@ -42,10 +39,6 @@ impl Vault {
             Box::pin(async move {
                 let (head, body) = responding.await.unwrap().into_parts();
                 assert!(!head.headers.contains_key("access-control-allow-origin"));
-                if head.headers.contains_key(WARNING) {
-                    let all = head.headers.get_all(WARNING).iter().map(|one| one.to_str().unwrap());
-                    return (head.status.as_u16(), json!({WARNING: all.collect::<Value>()}));
-                }
                 let body = body.collect().await.unwrap().to_bytes();
                 let body = if body.is_empty() { &b"null"[..] } else { &body };
                 (head.status.as_u16(), serde_json::from_slice(body).unwrap())

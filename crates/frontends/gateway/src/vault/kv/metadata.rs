@@ -133,5 +133,5 @@ pub(super) async fn delete(call: &Call<'_>) -> Outcome {
     // Vault's clients cannot see that a secret holds the only copy of a database's password.
     let deleted =
         rpc!(call, DeleteSecretRequest { instance_id, name, force: true, keep_if_rotating: true });
-    done(deleted.map(|out| Reply::deleted(out.effective_everywhere)))
+    done(deleted)
 }

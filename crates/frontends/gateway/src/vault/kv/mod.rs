@@ -67,10 +67,10 @@ fn source(call: &Call<'_>) -> Result<(String, String), Error> {
 }
 
 /// Vault acknowledges the deletion of a secret that does not exist.
-fn done(result: Outcome) -> Outcome {
+fn done<T>(result: Result<T, Error>) -> Outcome {
     match result {
-        Err(error) if error.is(ErrorReason::NotFound) => Ok(Reply::empty()),
-        outcome => outcome,
+        Err(error) if !error.is(ErrorReason::NotFound) => Err(error),
+        _ => Ok(Reply::empty()),
     }
 }
 

@@ -26,28 +26,31 @@ fn numbers(call: &Call<'_>) -> Result<Vec<u64>, Error> {
 pub(super) async fn delete_current(call: &Call<'_>) -> Outcome {
     let (instance_id, name) = target(call)?;
     let deleted = rpc!(call, DeleteSecretVersionsRequest { instance_id, name, current: true });
-    done(deleted.map(|out| Reply::deleted(out.effective_everywhere)))
+    done(deleted)
 }
 
 pub(super) async fn delete(call: &Call<'_>) -> Outcome {
     let ((instance_id, name), numbers) = (target(call)?, numbers(call)?);
     let deleted = rpc!(call, DeleteSecretVersionsRequest { instance_id, name, numbers });
-    done(deleted.map(|out| Reply::deleted(out.effective_everywhere)))
+    done(deleted)
 }
 
 pub(super) async fn undelete(call: &Call<'_>) -> Outcome {
     let ((instance_id, name), numbers) = (target(call)?, numbers(call)?);
-    let warnings = match rpc!(call, UndeleteSecretVersionsRequest { instance_id, name, numbers }) {
+    match rpc!(call, UndeleteSecretVersionsRequest { instance_id, name, numbers }) {
         Err(error) if error.is(ErrorReason::NotFound) => {
-            vec!["the secret does not exist, so nothing was undeleted".to_owned()]
+            let message = "the secret does not exist, so its versions were not undeleted";
+            Err(Error { message: message.to_owned(), ..error })
         }
-        undeleted => undeleted?.warnings,
-    };
-    Ok(warnings.into_iter().fold(Reply::empty(), Reply::with_warning))
+        undeleted => match undeleted?.warnings.pop() {
+            Some(skipped) => Err(Error::invalid(format!("{skipped}. Any others are undeleted"))),
+            None => Ok(Reply::empty()),
+        },
+    }
 }
 
 pub(super) async fn destroy(call: &Call<'_>) -> Outcome {
     let ((instance_id, name), numbers) = (target(call)?, numbers(call)?);
     let deleted = rpc!(call, DestroySecretVersionsRequest { instance_id, name, numbers });
-    done(deleted.map(|out| Reply::deleted(out.effective_everywhere)))
+    done(deleted)
 }

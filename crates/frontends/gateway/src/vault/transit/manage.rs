@@ -213,12 +213,12 @@ pub(super) async fn delete(call: &Call<'_>) -> Outcome {
         Err(error) if !error.is(ErrorReason::KeyPendingDeletion) => return Err(error),
         _ => {}
     }
-    let freed = rpc!(key, DeleteAliasRequest { alias: key.id() }).map_err(|error| Error {
+    rpc!(key, DeleteAliasRequest { alias: key.id() }).map_err(|error| Error {
         message: format!(
             "the key is scheduled for deletion, but its name is not free: {}",
             error.message
         ),
         ..error
     })?;
-    Ok(Reply::deleted(freed.effective_everywhere))
+    Ok(Reply::empty())
 }
