@@ -202,5 +202,10 @@ pub(super) fn interrupted_rekey_leaves_one_holder(
     }
     let repeated = client.ids(ReKey, &[Tag::UniqueIdentifier.is(old.as_str())])?;
     assert_eq!(client.locate("rotated")?, repeated);
+
+    // That one has finished, so another repeat would give a key without the name.
+    let again = client.ids(ReKey, &[Tag::UniqueIdentifier.is(old.as_str())]);
+    assert_fails(again, Reason::IllegalOperation, "has already replaced");
+    assert_eq!(client.locate("rotated")?, repeated);
     Ok(())
 }

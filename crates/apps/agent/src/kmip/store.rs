@@ -76,6 +76,7 @@ impl Store {
     pub(super) async fn rekey(&self, id: Id, payload: Fields<'_>) -> Result<Id> {
         let (mut old, stamp) = self.get_latest(id).await?;
         self.remove_lost_names(id, &mut old, &stamp).await?;
+        self.check_names_not_moved(&old).await?;
         let (new, new_id) = (old.replacement(id, payload, now_unix())?, Id(random()?));
         old.link_to(new_id, now_unix())?;
         if !(self.claim(old.names(), id).await? && self.insert(new_id, &new).await?) {
@@ -94,6 +95,23 @@ impl Store {
             drop(self.write(id, &old, &stamp, false).await);
         }
         Ok(new_id)
+    }
+
+    /// Refuses to repeat a Re-key that has moved the names. Its client would encrypt under a key
+    /// that no name finds.
+    async fn check_names_not_moved(&self, old: &Object) -> Result<()> {
+        if !old.names().is_empty() {
+            return Ok(());
+        }
+        for id in old.replacements() {
+            let Some((next, _)) = self.read(id).await? else { continue };
+            require!(
+                next.names().is_empty() && next.replacements().is_empty(),
+                IllegalOperation,
+                "key {id} has already replaced this one; use or re-key that key"
+            );
+        }
+        Ok(())
     }
 
     /// Deletes an object. Its claims stay, so that restoring the secret also restores its names.

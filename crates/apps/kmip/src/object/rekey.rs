@@ -26,6 +26,17 @@ impl Object {
         Self::create(Fields(&[Tag::ObjectType.is(ObjectType::SymmetricKey), template]), now_unix)
     }
 
+    /// Returns the ids of the keys that Re-key has linked to this one as its replacements.
+    #[must_use]
+    pub fn replacements(&self) -> Vec<Id> {
+        let target = |link: &Value| {
+            let fields: Fields<'_> = link.get()?;
+            let id = Id::parse(fields.one(Tag::LinkedObjectIdentifier).ok()?);
+            id.filter(|_| fields.one::<u32>(Tag::LinkType).is_ok_and(|kind| kind == REPLACEMENT))
+        };
+        self.values(LINK).filter_map(target).collect()
+    }
+
     /// Links this key to its replacement.
     pub fn link_to(&mut self, replacement: Id, now_unix: i64) -> Result<()> {
         self.add(link(REPLACEMENT, replacement))?;
