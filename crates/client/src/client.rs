@@ -252,6 +252,10 @@ impl Client {
             renewal_failures: credentials.renewals.count.read(),
             login_failures: credentials.logins.count.read(),
             credential_problem: credentials.problem(),
+            certificate_starts_unix: credentials
+                .certificate
+                .as_ref()
+                .map(|in_use| in_use.facts().not_before_unix),
             certificate_expires_unix: credentials
                 .certificate
                 .as_ref()

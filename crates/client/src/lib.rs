@@ -106,7 +106,7 @@ mod trace;
 
 pub use builder::{BuildError, Builder};
 pub use client::Client;
-pub use credentials::Login;
+pub use credentials::{Login, preferred_certificate};
 pub use data_keys::{DataKeyError, DataKeyOptions, DataKeys};
 pub use detail::Detail;
 pub use error::{Error, Outcome};

@@ -66,6 +66,8 @@ pub struct Activity {
     /// Why the last reload, certificate renewal or login failed, if it did. Calls may still work
     /// with the earlier credential, until that expires.
     pub credential_problem: Option<String>,
+    /// When the certificate in use becomes valid, in seconds since 1970.
+    pub certificate_starts_unix: Option<u64>,
     /// When the certificate in use expires, in seconds since 1970.
     pub certificate_expires_unix: Option<u64>,
     /// The nodes that the client currently knows. A node's counters disappear when it leaves the
@@ -324,6 +326,7 @@ mod tests {
             renewal_failures: 0,
             login_failures: 0,
             credential_problem: None,
+            certificate_starts_unix: None,
             certificate_expires_unix: None,
             nodes: vec![node],
         };

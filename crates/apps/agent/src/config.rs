@@ -245,8 +245,12 @@ impl Cluster {
     fn client(&self, purpose: Purpose, renews: bool) -> anyhow::Result<Client> {
         let mut builder = self.builder(purpose);
         if let (Some(certificate), Some(key)) = (&self.certificate, &self.private_key) {
-            let renews = renews && purpose == Purpose::Run;
-            builder = builder.identity_files(certificate, key).renew_certificate(renews);
+            builder = if renews && purpose == Purpose::Check {
+                builder
+                    .identity_files(twinkeep_client::preferred_certificate(certificate, key), key)
+            } else {
+                builder.identity_files(certificate, key).renew_certificate(renews)
+            };
         } else if let Some(path) = &self.token_file {
             builder = builder.token_file(path);
         } else {

@@ -46,8 +46,8 @@ impl Renewal {
 
 impl Module for Renewal {
     fn problem(&self) -> Option<String> {
-        let problem = "cluster.certificate has expired; run `twinkeep access issue-certificate`";
-        (self.left_s() == 0).then(|| problem.to_owned())
+        let starts_unix = self.0.activity().certificate_starts_unix.unwrap_or_default();
+        validity_problem(starts_unix, self.left_s()).map(str::to_owned)
     }
 
     fn metrics(&self, out: &mut Exposition) {
@@ -56,6 +56,14 @@ impl Module for Renewal {
         out.counter("renewal_failures_total", "Failed attempts to renew the certificate.")
             .sample(&[], self.0.activity().renewal_failures);
     }
+}
+
+fn validity_problem(starts_unix: u64, left_s: u64) -> Option<&'static str> {
+    if now_unix() < starts_unix {
+        return Some("cluster.certificate is not valid yet; check this host's clock");
+    }
+    let problem = "cluster.certificate has expired; run `twinkeep access issue-certificate`";
+    (left_s == 0).then_some(problem)
 }
 
 /// Refuses an expired server certificate, for `--check`. The agent itself starts with one.
@@ -72,4 +80,17 @@ pub(crate) fn left_s(expiry_unix: u64) -> u64 {
 /// Reads the clock that TLS checks certificates against.
 pub(crate) fn now_unix() -> u64 {
     UnixTime::now().as_secs()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn agent_is_ready_only_while_its_certificate_is_valid() {
+        let now = now_unix();
+        assert_eq!(validity_problem(now, 60), None);
+        assert!(validity_problem(now + 3600, 7200).unwrap().contains("not valid yet"));
+        assert!(validity_problem(now - 60, 0).unwrap().contains("has expired"));
+    }
 }

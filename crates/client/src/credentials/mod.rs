@@ -21,6 +21,7 @@ use twinkeep_pki::credential::CredentialError;
 use zeroize::Zeroizing;
 
 pub use self::login::Login;
+pub use self::renewal::preferred_certificate;
 pub(crate) use self::renewal::{Renewal, choose_certificate};
 pub(crate) use self::session::Session;
 pub(crate) use self::token::{Token, TokenSource};

@@ -125,27 +125,56 @@ pub(crate) enum Choice {
     Waiting,
 }
 
+/// The two certificates of a key, and the choice between them.
+struct Pair {
+    choice: Choice,
+    current: Vec<u8>,
+    second: Vec<u8>,
+    second_path: PathBuf,
+}
+
+impl Pair {
+    fn read(chain: &Path, key: &Path) -> Result<Self, Failure> {
+        let (key, now) = (input::pem(key, input::SECRET_BYTES_MAX)?, now_unix());
+        let (current, own) = read_chain(chain, &key)?;
+        let second_path = with_suffix(&chain.canonicalize()?, PREVIOUS);
+        let (second, other) = read_chain(&second_path, &key)?;
+        // Someone has installed this certificate since, perhaps because the other was revoked.
+        let is_installed = chain.metadata()?.modified()? > second_path.metadata()?.modified()?;
+        let choice = if own.contains(&now) && is_installed {
+            Choice::Kept
+        } else if other.contains(&now) && (!own.contains(&now) || other.start() > own.start()) {
+            Choice::Exchanged
+        } else if now < *other.start() && other.start() < own.end() {
+            Choice::Waiting
+        } else {
+            Choice::Kept
+        };
+        Ok(Self { choice, current, second, second_path })
+    }
+}
+
 /// Puts the newest valid one of the two certificates in use.
 pub(crate) fn choose_certificate(chain: &Path, key: &Path) -> Choice {
     let choose = || -> Result<Choice, Failure> {
-        let (key, now) = (input::pem(key, input::SECRET_BYTES_MAX)?, now_unix());
-        let (current, own) = read_chain(chain, &key)?;
-        let previous = with_suffix(&chain.canonicalize()?, PREVIOUS);
-        let (second, other) = read_chain(&previous, &key)?;
-        // Someone has installed this certificate since, perhaps because the other was revoked.
-        if own.contains(&now) && chain.metadata()?.modified()? > previous.metadata()?.modified()? {
-            return Ok(Choice::Kept);
-        }
-        if other.contains(&now) && (!own.contains(&now) || other.start() > own.start()) {
+        let Pair { choice, current, second, .. } = Pair::read(chain, key)?;
+        if choice == Choice::Exchanged {
             save_both(chain, &second, &current)?;
             tracing::warn!(?chain, "a clock was wrong; exchanged the certificate with {PREVIOUS}");
-            return Ok(Choice::Exchanged);
         }
-        let is_waiting = now < *other.start() && other.start() < own.end();
-        Ok(if is_waiting { Choice::Waiting } else { Choice::Kept })
+        Ok(choice)
     };
     // Loading or renewing the certificate reports what is wrong with the files.
     choose().unwrap_or(Choice::Kept)
+}
+
+/// Returns the file with the certificate that a client would start with if it
+/// [renews](crate::Builder::renew_certificate) it: `chain`, or `FILE.previous` after a wrong clock.
+/// Writes nothing.
+#[must_use]
+pub fn preferred_certificate(chain: &Path, key: &Path) -> PathBuf {
+    let pair = Pair::read(chain, key).ok().filter(|pair| pair.choice == Choice::Exchanged);
+    pair.map_or_else(|| chain.to_owned(), |pair| pair.second_path)
 }
 
 /// Reads a certificate of a key, and when it is valid. Nothing else may be copied, because the
@@ -241,8 +270,10 @@ mod tests {
         ] {
             fs::write(&chain, current).unwrap();
             fs::write(&previous, second).unwrap();
+            let preferred = fs::read_to_string(preferred_certificate(&chain, &key_file)).unwrap();
             assert_eq!(choose_certificate(&chain, &key_file), choice);
             let found = [&chain, &previous].map(|path| fs::read_to_string(path).unwrap());
+            assert_eq!(preferred, found[0]);
             let is_exchanged = choice == Choice::Exchanged;
             let expected = if is_exchanged { [second, current] } else { [current, second] };
             assert_eq!(found.each_ref(), expected);

@@ -31,6 +31,27 @@ async fn brief_certificate(cluster: &Cluster, caller: &str) -> anyhow::Result<()
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn check_accepts_the_certificate_that_the_agent_would_start_with() -> anyhow::Result<()> {
+    let cluster = Cluster::start_with(&["--topology", "1"]).await?;
+    brief_certificate(&cluster, "app").await?;
+    let address = cluster.node("a1")?.client_address;
+    cluster.succeeds(&format!(
+        r#"openssl req -new -key app.key -subj /CN=app -out app.csr
+           twinkeep --as admin access issue-certificate app --csr app.csr --out long
+           printf '%s\n' [cluster] 'endpoints = [{{ address = "{address}" }}]' \
+               'root = "callers/endpoint-root.pem"' 'certificate = "app.pem"' \
+               'private-key = "app.key"' [proxy] 'socket = "s"' >agent.toml"#
+    ))?;
+    let check = "twinkeep agent --check agent.toml";
+    eventually(|| cluster.fails(check, 1, "cluster.certificate"))?;
+    cluster.succeeds(&format!(
+        "cp app.pem expired; cp long/app.pem app.pem.previous; {check}; cmp app.pem expired"
+    ))?;
+    let without_renewal = format!(r"printf '[renewal]\nenabled = false' >>agent.toml; {check}");
+    cluster.fails(&without_renewal, 1, "cluster.certificate").map(drop)
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn certificate_is_renewed_and_reloaded_and_a_refusal_is_logged_once() -> anyhow::Result<()> {
     let cluster = Cluster::start_with(&["--topology", "1"]).await?;
     brief_certificate(&cluster, "app").await?;
