@@ -14,6 +14,28 @@ use crate::safety::Safety;
 
 /// The most items that a node accepts in one batch.
 const BATCH_ITEMS_MAX: usize = 256;
+/// A node accepts 1 MiB of items. The rest is for the checksums and the instance, which come later.
+const BATCH_BYTES_MAX: usize = (1 << 20) - 256 * BATCH_ITEMS_MAX;
+
+/// Counts the first items that fit in one batch.
+fn fitting(items: &[impl prost::Message]) -> usize {
+    let mut bytes = 0;
+    let fits = |item: &&_| {
+        bytes += prost::Message::encoded_len(*item);
+        bytes <= BATCH_BYTES_MAX
+    };
+    items.iter().take(BATCH_ITEMS_MAX).take_while(fits).count()
+}
+
+/// The result of an item that fits in no batch.
+fn too_large() -> v1::ItemError {
+    v1::ItemError {
+        code: tonic::Code::ResourceExhausted.into(),
+        reason: v1::ErrorReason::RequestTooLarge.into(),
+        message: "the item is too large; use a file or a data key".to_owned(),
+        ..Default::default()
+    }
+}
 
 /// A write may be retried only if it has an idempotency token, by which the service detects a
 /// repeat.
@@ -154,7 +176,8 @@ macro_rules! methods {
             $(
                 $(#[$b_doc])*
                 ///
-                /// Takes any number of items. Every 256 are sent as a call with its own deadline.
+                /// Takes any number of items, and sends them in calls of up to 256 items and 1 MiB.
+                /// Each call has its own deadline.
                 ///
                 /// # Errors
                 /// [`Error`] when a call fails as a whole. Each item has a result of its own.
@@ -165,7 +188,14 @@ macro_rules! methods {
                     let mut items = std::mem::take(&mut request.items).into_iter();
                     let mut all = v1::$b_response::default();
                     while items.len() > 0 {
-                        let items = items.by_ref().take(BATCH_ITEMS_MAX).collect();
+                        let count = fitting(items.as_slice());
+                        if count == 0 {
+                            items.next();
+                            let result = Some(v1::$module::Result::Error(too_large()));
+                            all.results.push(v1::$result { result });
+                            continue;
+                        }
+                        let items = items.by_ref().take(count).collect();
                         let part = v1::$b_request { items, ..request };
                         let part = self
                             .exchange(|_| Safety::Batch, part, |channel, request| async move {

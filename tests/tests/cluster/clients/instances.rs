@@ -30,9 +30,16 @@ async fn context_selects_the_instance_and_messages_outlast_an_alias() -> anyhow:
     assert_eq!(client.get_secret_value(request).await?.value, "staging");
 
     let key = client.encrypt(encrypt_request("staging/alias/orders")).await?.key_id;
-    for count in [0, 600] {
-        let mut items = vec![encrypt_request("alias/orders"); count];
-        items.iter_mut().skip(299).take(1).for_each(|item| item.key_id = "nonsense".into());
+    let sized = |bytes| v1::EncryptRequest {
+        plaintext: vec![0; bytes].into(),
+        ..encrypt_request("alias/orders")
+    };
+    // Over the limit of items, and over that of bytes with an item that fits in no batch.
+    for (count, bytes, bad) in
+        [(0, 1, sized(1)), (600, 1, encrypt_request("nonsense")), (301, 8_000, sized(3 << 20))]
+    {
+        let mut items = vec![sized(bytes); count];
+        items.iter_mut().skip(299).take(1).for_each(|item| *item = bad.clone());
         let batch = v1::EncryptBatchRequest { items, ..Default::default() };
         let results = client.encrypt_batch(batch).await?.results;
         assert_eq!(results.len(), count);
