@@ -106,7 +106,7 @@ def stored_facts(source: Path) -> Iterator[str]:
     """Yield the number of each field and variant in the files that define CBOR records or tables."""
     # Core generates its `Permission` from this file.
     options = (source / "proto/twinkeep/v1/options.proto").read_text()
-    for permission, value in re.findall(r"^ *PERMISSION_(\w+) = ([1-9]\d*);", options, re.M):
+    for permission, value in re.findall(r"^ *PERMISSION_(\w+) = ([1-9]\d*)[ ;]", options, re.M):
         yield f"stored core Permission.{permission.title().replace('_', '')} = {value}"
     for path in sorted(source.glob("crates/**/src/**/*.rs")):
         name = str(path.relative_to(source))

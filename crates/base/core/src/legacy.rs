@@ -117,8 +117,7 @@ impl Rules {
             | P::UndeleteSecretVersions
             | P::DestroySecretVersions => 22,
             P::SetKeyCertificate => 25,
-            _ if permission.is_new() => ClusterVersion::NEWEST.0,
-            _ => 15,
+            _ => permission.since_version().max(15),
         };
         self.0 >= since
     }

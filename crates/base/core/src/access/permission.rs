@@ -1,12 +1,36 @@
-//! Permissions, and the table that gives each one its roles and its class.
+//! Permissions. `options.proto` declares each one with its kind and its roles.
 
 use super::Role;
 use crate::closed_set::closed_set;
+use crate::version::ClusterVersion;
 
 include!(concat!(env!("OUT_DIR"), "/permission.rs"));
 
-/// The permissions that this release adds. A node of the previous release cannot decode them.
-const NEW: &[Permission] = &[Permission::SetKeyGracePeriod, Permission::SetInstanceGracePeriod];
+/// The options of a permission, which `options.proto` describes.
+struct Options {
+    kind: Kind,
+    roles: &'static [Role],
+    universal: bool,
+    delegable: bool,
+    included_in: Option<Permission>,
+    order_matters: bool,
+    since_version: u32,
+}
+
+impl Options {
+    /// Returns the options of a permission that declares only its kind.
+    const fn of(kind: Kind) -> Self {
+        Self {
+            kind,
+            roles: &[],
+            universal: false,
+            delegable: false,
+            included_in: None,
+            order_matters: false,
+            since_version: 0,
+        }
+    }
+}
 
 /// What a permission allows. It determines the [`Class`].
 #[derive(Clone, Copy)]
@@ -46,193 +70,10 @@ impl Permission {
     pub const PRIVATE_USES: [Self; 5] =
         [Self::Decrypt, Self::Sign, Self::GenerateMac, Self::DeriveSharedSecret, Self::Decapsulate];
 
-    /// Returns the permission's kind, and the roles that have it.
-    #[deny(clippy::wildcard_enum_match_arm, clippy::match_wildcard_for_single_variants)]
-    const fn row(self) -> (Kind, &'static [Role]) {
-        use Kind::{Administer, Basic, ManageKey, Secret, UseKey};
-        use Role::{Admin, Auditor, KeyAdmin, KeyUser, Operator, Unsealer};
-        match self {
-            Self::CreateKey => (ManageKey, &[KeyAdmin]),
-            Self::DescribeKey => (ManageKey, &[Admin, KeyAdmin, KeyUser, Auditor]),
-            Self::ListKeys => (ManageKey, &[Admin, KeyAdmin, Auditor]),
-            Self::EnableKey => (ManageKey, &[KeyAdmin]),
-            Self::DisableKey => (ManageKey, &[KeyAdmin]),
-            Self::UpdateKeyDescription => (ManageKey, &[KeyAdmin]),
-            Self::RotateKey => (ManageKey, &[KeyAdmin]),
-            Self::UpdateRotationPolicy => (ManageKey, &[KeyAdmin]),
-            Self::ScheduleKeyDeletion => (ManageKey, &[KeyAdmin]),
-            Self::CancelKeyDeletion => (ManageKey, &[KeyAdmin]),
-            Self::SetDeletionProtection => (ManageKey, &[KeyAdmin]),
-            Self::DeleteKeyMaterial => (ManageKey, &[KeyAdmin]),
-            Self::SetMinKeyVersions => (ManageKey, &[KeyAdmin]),
-            Self::SetKeyCertificate => (ManageKey, &[KeyAdmin]),
-            Self::SetKeyGracePeriod => (ManageKey, &[KeyAdmin]),
-            Self::TagKey => (ManageKey, &[KeyAdmin]),
-            Self::UntagKey => (ManageKey, &[KeyAdmin]),
-            Self::Encrypt => (UseKey, &[KeyUser]),
-            Self::Decrypt => (UseKey, &[KeyUser]),
-            Self::ReEncrypt => (UseKey, &[KeyUser]),
-            Self::Rewrap => (UseKey, &[KeyUser]),
-            Self::GenerateDataKey => (UseKey, &[KeyUser]),
-            Self::GenerateDataKeyWithoutPlaintext => (UseKey, &[KeyUser]),
-            Self::Sign => (UseKey, &[KeyUser]),
-            Self::Verify => (UseKey, &[KeyUser]),
-            Self::GenerateMac => (UseKey, &[KeyUser]),
-            Self::VerifyMac => (UseKey, &[KeyUser]),
-            Self::GetPublicKey => (UseKey, &[KeyAdmin, KeyUser]),
-            Self::GenerateRandom => (Basic, &[KeyUser]),
-            Self::OpenCryptoStream => (Basic, &[KeyAdmin, KeyUser]),
-            Self::GenerateDataKeyPair => (UseKey, &[KeyUser]),
-            Self::GenerateDataKeyPairWithoutPlaintext => (UseKey, &[KeyUser]),
-            Self::GenerateAndExportDataKey => (UseKey, &[KeyUser]),
-            Self::ExportDataKey => (UseKey, &[KeyUser]),
-            Self::DeriveSharedSecret | Self::Encapsulate | Self::Decapsulate => {
-                (UseKey, &[KeyUser])
-            }
-            Self::GetClusterStatus => (Administer, &[Admin, Operator, Auditor]),
-            Self::ListMembers => (Administer, &[Admin, Operator, Auditor]),
-            Self::WatchTopology => {
-                (Basic, &[Admin, Operator, KeyAdmin, KeyUser, Auditor, Unsealer])
-            }
-            Self::AdmitNode => (Administer, &[Operator]),
-            Self::PromoteNodes => (Administer, &[Operator]),
-            Self::RemoveNode => (Administer, &[Operator]),
-            Self::RenameNode => (Administer, &[Operator]),
-            Self::Unseal => (Administer, &[Operator, Unsealer]),
-            Self::Seal => (Administer, &[Operator]),
-            Self::DrainZone => (Administer, &[Operator]),
-            Self::UndrainZone => (Administer, &[Operator]),
-            Self::PreferZone => (Administer, &[Operator]),
-            Self::Diagnose => (Administer, &[Admin, Operator, Auditor]),
-            Self::SaveSnapshot => (Administer, &[Operator]),
-            Self::RaiseClusterVersion => (Administer, &[Operator]),
-            Self::SetClusterClock => (Administer, &[Operator]),
-            Self::ConfirmKeyDeletions => (Administer, &[Operator]),
-            Self::CreateInstance => (Administer, &[Admin]),
-            Self::DescribeInstance => (Administer, &[Admin, KeyAdmin, Auditor]),
-            Self::ListInstances => (Administer, &[Admin, Operator, KeyAdmin, Auditor]),
-            Self::EnableInstance => (Administer, &[Admin]),
-            Self::UpgradeInstance => (Administer, &[Admin]),
-            Self::RenewInstance => (Administer, &[Admin]),
-            Self::UpdateInstance => (Administer, &[Admin]),
-            Self::SetInstanceGracePeriod => (Administer, &[Admin]),
-            Self::ReleaseInstance => (Administer, &[Admin]),
-            Self::CancelInstanceRelease => (Administer, &[Admin]),
-            Self::DescribeNetwork => (Administer, &[Admin, Operator, Auditor]),
-            Self::SetRegion => (Administer, &[Admin]),
-            Self::CreateVpc => (Administer, &[Admin]),
-            Self::UpdateVpc => (Administer, &[Admin]),
-            Self::DeleteVpc => (Administer, &[Admin]),
-            Self::CreateVswitch => (Administer, &[Admin]),
-            Self::DeleteVswitch => (Administer, &[Admin]),
-            Self::IssueCallerCertificate => (Administer, &[Admin]),
-            Self::GrantRoles => (Administer, &[Admin]),
-            Self::RevokeRoles => (Administer, &[Admin]),
-            Self::ListRoleBindings => (Administer, &[Admin, Auditor]),
-            Self::CreateAccessKey => (Administer, &[Admin]),
-            Self::RevokeAccessKey => (Administer, &[Admin]),
-            Self::ListAccessKeys => (Administer, &[Admin, Auditor]),
-            Self::PutPolicy => (Administer, &[Admin]),
-            Self::DeletePolicy => (Administer, &[Admin]),
-            Self::ListPolicies => (Administer, &[Admin, Auditor]),
-            Self::ExplainAccess => (Administer, &[Admin, Auditor]),
-            Self::ListCredentials => (Administer, &[Admin, Auditor]),
-            Self::RevokeCertificate => (Administer, &[Admin]),
-            Self::RenewCertificate => (Basic, Role::ALL),
-            Self::CreateToken => (Administer, &[Admin]),
-            Self::RevokeToken => (Administer, &[Admin]),
-            Self::TailAudit => (Administer, &[Auditor]),
-            Self::SearchAudit => (Administer, &[Auditor]),
-            Self::DescribeAudit => (Administer, &[Admin, Operator, Auditor]),
-            Self::EnableAuditDelivery => (Administer, &[Admin]),
-            Self::DisableAuditDelivery => (Administer, &[Admin]),
-            Self::FlushAudit => (Administer, &[Admin, Operator, Auditor]),
-            Self::SetAuditRetention => (Administer, &[Admin]),
-            Self::AcknowledgeLostNode => (Administer, &[Admin, Operator]),
-            Self::PutJwtIssuer => (Administer, &[Admin]),
-            Self::DeleteJwtIssuer => (Administer, &[Admin]),
-            Self::ListJwtIssuers => (Administer, &[Admin, Auditor]),
-            Self::GetCallerIdentity => (Basic, Role::ALL),
-            Self::Login | Self::CreateChildToken | Self::RenewOwnToken | Self::RevokeOwnToken => {
-                (Basic, Role::ALL)
-            }
-            Self::PutLoginRole
-            | Self::DeleteLoginRole
-            | Self::CreateSecretId
-            | Self::RevokeSecretId => (Administer, &[Admin]),
-            Self::ListLoginRoles | Self::ListSecretIds => (Administer, &[Admin, Auditor]),
-            Self::PutApprovalRule | Self::DeleteApprovalRule => (Administer, &[Admin]),
-            Self::ListApprovalRules => (Administer, &[Admin, Auditor]),
-            Self::ListApprovals | Self::ApproveChange | Self::RejectChange => (Basic, Role::ALL),
-            Self::SetDefaultInstances => (Administer, &[Admin]),
-            Self::AssignHsm => (Administer, &[Admin]),
-            Self::ConnectHsm => (Administer, &[Admin]),
-            Self::DisconnectHsm => (Administer, &[Admin]),
-            Self::DescribeHsm => (Administer, &[Admin, Operator, KeyAdmin, Auditor]),
-            Self::ListHsmOrphans => (Administer, &[Admin, Operator, Auditor]),
-            Self::DestroyHsmOrphan => (Administer, &[Operator]),
-            Self::BeginImport => (ManageKey, &[KeyAdmin]),
-            Self::ImportKey => (ManageKey, &[KeyAdmin]),
-            Self::SetHsmSeal => (Administer, &[Operator]),
-            Self::ConnectExternal => (Administer, &[Admin]),
-            Self::DisconnectExternal => (Administer, &[Admin]),
-            Self::DescribeExternal => (Administer, &[Admin, Operator, KeyAdmin, Auditor]),
-            Self::SetXksProxy => (Administer, &[Admin]),
-            Self::CreateAlias => (ManageKey, &[KeyAdmin]),
-            Self::UpdateAlias => (ManageKey, &[KeyAdmin]),
-            Self::DeleteAlias => (ManageKey, &[KeyAdmin]),
-            Self::ListAliases => (ManageKey, &[Admin, KeyAdmin, Auditor]),
-            Self::CreateEndpointService => (Administer, &[Admin]),
-            Self::UpdateEndpointService => (Administer, &[Admin]),
-            Self::DeleteEndpointService => (Administer, &[Admin]),
-            Self::CreateSecret => (Secret, &[]),
-            Self::PutSecretValue => (Secret, &[]),
-            Self::GetSecretValue => (Secret, &[]),
-            Self::DescribeSecret => (Secret, &[Admin, KeyAdmin, Auditor]),
-            Self::ListSecrets => (Secret, &[Admin, KeyAdmin, Auditor]),
-            Self::UpdateSecret => (Secret, &[]),
-            Self::UpdateSecretVersionStage => (Secret, &[]),
-            Self::DeleteSecret => (Secret, &[]),
-            Self::RestoreSecret => (Secret, &[]),
-            Self::PatchSecretValue
-            | Self::DeleteSecretVersions
-            | Self::UndeleteSecretVersions
-            | Self::DestroySecretVersions => (Secret, &[]),
-            Self::RotateSecret | Self::UpdateSecretRotationPolicy => (Secret, &[]),
-            Self::PutDatabaseConnection | Self::DeleteDatabaseConnection => (Administer, &[Admin]),
-            Self::ListDatabaseConnections => (Administer, &[Admin, KeyAdmin, Auditor]),
-            Self::GetRandomPassword => (Basic, Role::ALL),
-            Self::PutAccessPoint => (Administer, &[Admin]),
-            Self::DeleteAccessPoint => (Administer, &[Admin]),
-            Self::ListAccessPoints => (Administer, &[Admin, Auditor]),
-            Self::PutAccessPointPolicy => (Administer, &[Admin]),
-            Self::DeleteAccessPointPolicy => (Administer, &[Admin]),
-            Self::ListAccessPointPolicies => (Administer, &[Admin, Auditor]),
-            Self::PutNetworkRule => (Administer, &[Admin]),
-            Self::DeleteNetworkRule => (Administer, &[Admin]),
-            Self::ListNetworkRules => (Administer, &[Admin, Auditor]),
-            Self::CreateClientKey => (Administer, &[Admin]),
-            Self::DeleteClientKey => (Administer, &[Admin]),
-            Self::ListClientKeys => (Administer, &[Admin, Auditor]),
-            Self::ListExposure => (Administer, &[Admin, Auditor]),
-            Self::SetSnapshotSchedule => (Administer, &[Operator]),
-            Self::GetSnapshotSchedule => (Administer, &[Admin, Operator, Auditor]),
-            Self::DisableSnapshotSchedule => (Administer, &[Operator]),
-            Self::DescribeRoot => (Administer, &[Admin, Operator, Auditor]),
-            Self::StageRoot | Self::SwitchRoot | Self::CancelRoot => {
-                (Administer, &[Admin, Operator])
-            }
-            Self::SetTimingProfile => (Administer, &[Operator]),
-            Self::SetRateLimits => (Administer, &[Admin]),
-            Self::DescribeCas => (Administer, &[Admin, Operator, Auditor]),
-            Self::RotateCa => (Administer, &[Admin]),
-        }
-    }
-
     /// Returns how policies treat the permission.
     #[must_use]
     pub const fn class(self) -> Class {
-        match self.row().0 {
+        match self.options().kind {
             Kind::UseKey | Kind::ManageKey => Class::Key,
             Kind::Secret => Class::Secret,
             Kind::Basic => Class::Basic,
@@ -244,49 +85,43 @@ impl Permission {
     /// together with GetSecretValue.
     #[must_use]
     pub const fn broader(self) -> Option<Self> {
-        match self {
-            Self::Rewrap => Some(Self::ReEncrypt),
-            Self::PatchSecretValue => Some(Self::PutSecretValue),
-            Self::DeleteSecretVersions | Self::UndeleteSecretVersions => {
-                Some(Self::UpdateSecretVersionStage)
-            }
-            Self::DestroySecretVersions => Some(Self::DeleteSecret),
-            _ => None,
-        }
+        self.options().included_in
     }
 
     /// Tells whether a policy can allow this administrative permission on a login role.
     #[must_use]
     pub const fn is_delegable(self) -> bool {
-        matches!(self, Self::CreateSecretId | Self::RevokeSecretId | Self::ListSecretIds)
+        self.options().delegable
     }
 
     /// Tells whether even a caller without any role or policy has the permission.
     #[must_use]
     pub const fn is_universal(self) -> bool {
-        matches!(
-            self,
-            Self::GetCallerIdentity
-                | Self::ListApprovals
-                | Self::ApproveChange
-                | Self::RejectChange
-                | Self::Login
-                | Self::CreateChildToken
-                | Self::RenewOwnToken
-                | Self::RevokeOwnToken
-        )
+        self.options().universal
     }
 
     /// Tells whether the permission is for a cryptographic operation with a key.
     #[must_use]
     pub const fn uses_key(self) -> bool {
-        matches!(self.row().0, Kind::UseKey)
+        matches!(self.options().kind, Kind::UseKey)
     }
 
-    /// Tells whether this release adds the permission.
+    /// Tells whether the result of the permission's changes depends on their order.
     #[must_use]
-    pub fn is_new(self) -> bool {
-        NEW.contains(&self)
+    pub const fn order_matters(self) -> bool {
+        self.options().order_matters
+    }
+
+    /// Returns the cluster version that added the permission, or 0 if that was before version 27.
+    pub(crate) const fn since_version(self) -> u32 {
+        self.options().since_version
+    }
+
+    /// Tells whether this release adds the permission. A node of the previous release cannot decode
+    /// it.
+    #[must_use]
+    pub const fn is_new(self) -> bool {
+        self.since_version() > ClusterVersion::OLDEST_SERVED.0
     }
 
     /// Returns the permission's name in policies, without `kms:`: `GenerateDataKey`.
@@ -303,7 +138,7 @@ impl Role {
     /// Tells whether the role includes the permission.
     #[must_use]
     pub const fn permits(self, permission: Permission) -> bool {
-        let mut roles = permission.row().1;
+        let mut roles = permission.options().roles;
         while let [role, rest @ ..] = roles {
             if *role as u8 == self as u8 {
                 return true;
@@ -319,8 +154,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn new_permissions_are_listed() {
-        let released = Permission::ALL.iter().filter(|permission| !permission.is_new());
-        assert_eq!(released.count(), 177, "add the permission to `NEW`");
+    fn new_permissions_declare_their_version() {
+        let without = Permission::ALL.iter().filter(|permission| permission.since_version() == 0);
+        assert_eq!(without.count(), 177, "set `since_version` on the new permission");
     }
 }

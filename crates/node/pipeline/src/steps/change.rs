@@ -4,7 +4,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::sleep;
-use twinkeep_core::access::Permission;
 use twinkeep_core::approvals::ApprovalRefusal;
 use twinkeep_core::clock::Clock;
 use twinkeep_core::control::{Guarantee, is_off};
@@ -29,34 +28,6 @@ use crate::steps::message::Tokened;
 const STALE_PAUSE: Duration = Duration::from_millis(5);
 /// The part of a call's timeout that is reserved for sending the response.
 const RESPONSE_TIME: Duration = Duration::from_millis(100);
-
-/// Access changes whose result depends on their order. Their audit records have the Raft log index,
-/// because a record is written when its call ends, which may be after a later change.
-const INDEXED: &[Permission] = &[
-    Permission::GrantRoles,
-    Permission::RevokeRoles,
-    Permission::SetDefaultInstances,
-    Permission::PutPolicy,
-    Permission::DeletePolicy,
-    Permission::PutJwtIssuer,
-    Permission::DeleteJwtIssuer,
-    Permission::PutLoginRole,
-    Permission::DeleteLoginRole,
-    Permission::PutAccessPoint,
-    Permission::DeleteAccessPoint,
-    Permission::PutAccessPointPolicy,
-    Permission::DeleteAccessPointPolicy,
-    Permission::PutNetworkRule,
-    Permission::DeleteNetworkRule,
-    Permission::TagKey,
-    Permission::UntagKey,
-    Permission::CreateAlias,
-    Permission::UpdateAlias,
-    Permission::DeleteAlias,
-    Permission::UpdateSecret,
-    Permission::PutApprovalRule,
-    Permission::DeleteApprovalRule,
-];
 
 /// Proposes changes of the replicated state.
 #[derive(Clone)]
@@ -158,7 +129,7 @@ impl Changes {
         self.still_allowed(call).await?;
         call.check_actor(&command)?;
         call.check_may_delegate(&command)?;
-        let is_indexed = INDEXED.contains(&call.permission());
+        let is_indexed = call.permission().order_matters();
         // `apply` would repeat the earlier outcome too, but the record would claim a new change.
         if is_indexed && let Some(earlier) = Box::pin(self.earlier(call, token.as_ref())).await? {
             return Ok(earlier);
