@@ -8,81 +8,36 @@ use std::any::Any;
 use twinkeep_core::lifecycle::AliasName;
 use twinkeep_proto::v1;
 
-/// Takes the requests by their fields. A request that names an instance is left alone.
+/// Takes the fields with the option `locates`. A request that names an instance is left alone.
 macro_rules! locate {
     (
-        by instance: $($placed:ident)*;
-        by instance with a key: $($both:ident)*;
-        by key or else instance: $($either:ident)*;
-        by key: $($keyed:ident $(.$field:ident)+)*;
-        batches: $($batch:ident)*;
+        requests {
+            $($request:ident instance [$($instance:ident $(unless $given:ident)?)?]
+                keys [$($key:ident)*];)*
+        }
+        batches { $($batch:ident)* }
     ) => {
         pub(crate) fn apply(request: &mut dyn Any, instance: &str) {
-            $(if let Some(request) = request.downcast_mut::<v1::$keyed>() {
-                $(qualify(&mut request.$field, instance);)+
+            $(if let Some(request) = request.downcast_mut::<v1::$request>() {
+                $(if !request.$instance.is_empty() {
+                    return;
+                }
+                // A key implies its instance.
+                let has_key = false $(|| !request.$given.is_empty())?;
+                if !has_key {
+                    instance.clone_into(&mut request.$instance);
+                })?
+                $(qualify(&mut request.$key, instance);)*
                 return;
             })*
             $(if let Some(request) = request.downcast_mut::<v1::$batch>() {
                 return request.items.iter_mut().for_each(|item| apply(item, instance));
             })*
-            $(if let Some(request) = request.downcast_mut::<v1::$placed>() {
-                return fill(&mut request.instance_id, &mut String::new(), instance);
-            })*
-            $(if let Some(request) = request.downcast_mut::<v1::$both>() {
-                return fill(&mut request.instance_id, &mut request.key_id, instance);
-            })*
-            $(if let Some(request) = request.downcast_mut::<v1::$either>() {
-                if request.key_id.is_empty() {
-                    fill(&mut request.instance_id, &mut request.key_id, instance);
-                } else if request.instance_id.is_empty() {
-                    qualify(&mut request.key_id, instance);
-                }
-            })*
         }
     };
 }
 
-locate! {
-    by instance:
-        CreateKeyRequest ListKeysRequest
-        PutSecretValueRequest PatchSecretValueRequest GetSecretValueRequest DescribeSecretRequest
-        UpdateSecretVersionStageRequest DeleteSecretVersionsRequest UndeleteSecretVersionsRequest
-        DestroySecretVersionsRequest DeleteSecretRequest RestoreSecretRequest
-        UpdateSecretRotationPolicyRequest RotateSecretRequest
-        PutDatabaseConnectionRequest ListDatabaseConnectionsRequest DeleteDatabaseConnectionRequest;
-    by instance with a key:
-        CreateSecretRequest ListSecretsRequest UpdateSecretRequest ReEncryptSecretRequest;
-    by key or else instance:
-        ListAliasesRequest BeginImportRequest ImportKeyRequest;
-    by key:
-        EncryptRequest.key_id DecryptRequest.key_id
-        ReEncryptRequest.source_key_id.destination_key_id
-        GenerateDataKeyRequest.key_id GenerateDataKeyWithoutPlaintextRequest.key_id
-        SignRequest.key_id VerifyRequest.key_id GenerateMacRequest.key_id VerifyMacRequest.key_id
-        GetPublicKeyRequest.key_id GenerateDataKeyPairRequest.key_id
-        GenerateDataKeyPairWithoutPlaintextRequest.key_id GenerateAndExportDataKeyRequest.key_id
-        ExportDataKeyRequest.key_id DeriveSharedSecretRequest.key_id EncapsulateRequest.key_id
-        DecapsulateRequest.key_id DescribeKeyRequest.key_id EnableKeyRequest.key_id
-        DisableKeyRequest.key_id UpdateKeyDescriptionRequest.key_id RotateKeyRequest.key_id
-        UpdateRotationPolicyRequest.key_id ScheduleKeyDeletionRequest.key_id
-        CancelKeyDeletionRequest.key_id SetDeletionProtectionRequest.key_id
-        SetMinKeyVersionsRequest.key_id DeleteKeyMaterialRequest.key_id
-        SetKeyGracePeriodRequest.key_id
-        SetKeyCertificateRequest.key_id TagKeyRequest.key_id UntagKeyRequest.key_id
-        CreateAliasRequest.key_id UpdateAliasRequest.key_id ForgetAliasRequest.key_id
-        DeleteAliasRequest.alias;
-    batches:
-        EncryptBatchRequest DecryptBatchRequest ReEncryptBatchRequest GenerateDataKeyBatchRequest
-        GenerateDataKeyWithoutPlaintextBatchRequest SignBatchRequest VerifyBatchRequest
-        GenerateMacBatchRequest VerifyMacBatchRequest GetPublicKeyBatchRequest;
-}
-
-fn fill(instance_id: &mut String, key_id: &mut String, instance: &str) {
-    if instance_id.is_empty() {
-        instance.clone_into(instance_id);
-        qualify(key_id, instance);
-    }
-}
+twinkeep_proto::located_requests!(locate);
 
 fn qualify(key: &mut String, instance: &str) {
     if key.starts_with(AliasName::PREFIX) {
@@ -141,32 +96,5 @@ mod tests {
                 DeleteAliasRequest alias;
             }
         }
-    }
-
-    /// The services whose requests locate a key or secret.
-    const PROTOS: [&str; 5] = [
-        include_str!("../../../proto/twinkeep/v1/crypto.proto"),
-        include_str!("../../../proto/twinkeep/v1/data_key.proto"),
-        include_str!("../../../proto/twinkeep/v1/database.proto"),
-        include_str!("../../../proto/twinkeep/v1/key.proto"),
-        include_str!("../../../proto/twinkeep/v1/secret.proto"),
-    ];
-
-    /// A forgotten request would act on another instance.
-    #[test]
-    fn every_request_with_an_instance_or_a_key_is_listed() {
-        let (code, _) = include_str!("instance.rs").split_once("#[cfg(test)]").unwrap();
-        let listed: Vec<_> = code.split([' ', '\n', '.', ';']).collect();
-        let mut found = 0;
-        for message in PROTOS.iter().flat_map(|proto| proto.split("\nmessage ")) {
-            let name = message.split(' ').next().unwrap();
-            let body = message.split("\n}").next().unwrap();
-            let locates = ["string instance_id =", "string key_id ="].map(|it| body.contains(it));
-            if name.ends_with("Request") && locates.contains(&true) {
-                assert!(listed.contains(&name), "add {name} to `locate!`");
-                found += 1;
-            }
-        }
-        assert!(found > 50, "{found}");
     }
 }

@@ -4,9 +4,8 @@ import re
 from functools import cache
 from typing import Any
 
+from ._schema import POOL, message_class
 from .errors import ConfigError
-
-_KEY_FIELDS = ("key_id", "source_key_id", "destination_key_id")
 
 
 def check(setting: str, instance: object) -> str:
@@ -19,20 +18,22 @@ def check(setting: str, instance: object) -> str:
 
 
 def apply(instance: str, request: Any) -> None:
-    descriptor = request.DESCRIPTOR
-    if "instance_id" in descriptor.fields_by_name:
-        if request.instance_id:
+    fields = _locating_fields(request.DESCRIPTOR)
+    keys = [field for field, role in fields.items() if role == "key"]
+    for field in fields.keys() - keys:
+        if getattr(request, field):
             return
-        # A key implies its instance, and ListAliases refuses to get both.
-        if not (descriptor.name == "ListAliasesRequest" and request.key_id):
-            request.instance_id = instance
-    for field in _alias_fields(descriptor):
+        if fields[field] == "instance" or not any(getattr(request, key) for key in keys):
+            setattr(request, field, instance)
+    for field in keys:
         if (name := getattr(request, field)).startswith("alias/"):
             setattr(request, field, f"{instance}/{name}")
 
 
 @cache
-def _alias_fields(descriptor: Any) -> list[str]:
-    # In the other calls, an alias is in the instance of its key.
-    names = ("alias",) if descriptor.name == "DeleteAliasRequest" else _KEY_FIELDS
-    return [name for name in names if name in descriptor.fields_by_name]
+def _locating_fields(descriptor: Any) -> dict[str, str]:
+    """Returns the fields that have the option `locates`, with its value."""
+    locates = POOL.FindExtensionByName("twinkeep.v1.locates")
+    parse = message_class("google.protobuf.FieldOptions").FromString
+    options = {field.name: parse(field.GetOptions().SerializeToString()) for field in descriptor.fields}
+    return {name: one.Extensions[locates] for name, one in options.items() if one.HasExtension(locates)}

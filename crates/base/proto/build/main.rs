@@ -2,16 +2,17 @@
 //!
 //! Beside what prost and tonic make, it writes a redacting `Debug` for each message with a field
 //! marked `secret` (`redaction.rs`) and the table of methods with their permissions (`methods.rs`).
-//! `rpc_lists.rs` writes the macros from which the server and the client generate their code for
-//! each RPC. A method without its `permission`, `audit` and `retry` options fails the build.
+//! `rpc_lists.rs` and `fields.rs` write the macros from which the server and the client generate
+//! their code for each RPC and message. A missing option fails the build.
 
 use std::error::Error;
 use std::fs;
 use std::path::{Path, PathBuf};
 
 use protox::Compiler;
-use protox::prost_reflect::DescriptorPool;
+use protox::prost_reflect::{DynamicMessage, ReflectMessage as _, Value};
 
+mod fields;
 mod methods;
 mod redaction;
 mod rpc_lists;
@@ -69,10 +70,11 @@ fn public(out: &Path) -> Result<(), Box<dyn Error>> {
     fs::write(out.join("twinkeep.v1.descriptors.bin"), descriptors)?;
 
     let pool = compiler.descriptor_pool();
-    let redacted = redaction::messages(&pool, PUBLIC)?;
+    let redacted = redaction::messages(&pool, PUBLIC);
     fs::write(out.join("twinkeep.v1.debug.rs"), redaction::source(&redacted)?)?;
     fs::write(out.join("twinkeep.v1.methods.rs"), methods::source(&pool, PUBLIC)?)?;
-    fs::write(out.join("twinkeep.v1.rpcs.rs"), rpc_lists::source(&pool, PUBLIC)?)?;
+    let macros = rpc_lists::source(&pool, PUBLIC)? + &fields::source(&pool, PUBLIC)?;
+    fs::write(out.join("twinkeep.v1.rpcs.rs"), macros)?;
 
     let names = redacted.iter().map(|message| format!(".{}", message.full_name()));
     generate(&compiler, names.collect())
@@ -97,11 +99,17 @@ fn generate(compiler: &Compiler, skip_debug: Vec<String>) -> Result<(), Box<dyn 
     Ok(builder.compile_fds(compiler.file_descriptor_set())?)
 }
 
-/// Returns an extension that `options.proto` defines.
-fn option(
-    pool: &DescriptorPool,
-    name: &str,
-) -> Result<protox::prost_reflect::ExtensionDescriptor, String> {
-    let full = format!("{PUBLIC}.{name}");
-    pool.get_extension_by_name(&full).ok_or_else(|| format!("options.proto defines no `{full}`"))
+/// Returns the value of an option that `options.proto` defines, if it is set.
+fn option(options: &DynamicMessage, name: &str) -> Option<Value> {
+    let extension = options.descriptor().get_extension_by_full_name(&format!("{PUBLIC}.{name}"));
+    let extension = extension.unwrap_or_else(|| panic!("options.proto defines no `{name}`"));
+    options.has_extension(&extension).then(|| options.get_extension(&extension).into_owned())
+}
+
+fn flag(options: &DynamicMessage, name: &str) -> bool {
+    option(options, name) == Some(Value::Bool(true))
+}
+
+fn text(options: &DynamicMessage, name: &str) -> Option<String> {
+    option(options, name)?.as_str().map(str::to_owned)
 }

@@ -4,6 +4,8 @@ use std::fmt::Write as _;
 
 use protox::prost_reflect::{DescriptorPool, MethodDescriptor, Value};
 
+use crate::PUBLIC;
+
 const HEAD: &str = r#"use super::Permission;
 
 /// One call of a service.
@@ -31,6 +33,10 @@ pub struct Method {
     pub allows_unconfirmed_disk: bool,
     /// How approval rules treat it.
     pub approval: ApprovalMode,
+    /// The `twinkeep` command that makes it. A batch has none of its own.
+    pub cli: Option<&'static str>,
+    /// Whether it only reads metadata.
+    pub is_routine: bool,
 }
 
 /// How approval rules treat a call. The options in the proto files give the reasons.
@@ -47,27 +53,32 @@ pub enum ApprovalMode {
 }
 "#;
 
-/// Writes the table, or says which method declares no permission.
-pub(crate) fn source(pool: &DescriptorPool, package: &str) -> Result<String, String> {
+/// Returns the methods of all services of a package.
+pub(crate) fn all(pool: &DescriptorPool, package: &str) -> Vec<MethodDescriptor> {
     let of_package = pool.services().filter(|service| service.package_name() == package);
-    let methods: Vec<_> =
-        of_package.flat_map(|service| service.methods().collect::<Vec<_>>()).collect();
-    let with_secrets = crate::redaction::messages(pool, package)?;
-    let unconfirmed_disk = crate::option(pool, "allows_unconfirmed_disk")?;
+    of_package.flat_map(|service| service.methods().collect::<Vec<_>>()).collect()
+}
+
+/// Writes the table, or says which method lacks an option.
+pub(crate) fn source(pool: &DescriptorPool, package: &str) -> Result<String, String> {
+    let methods = all(pool, package);
+    let with_secrets = crate::redaction::messages(pool, package);
     let mut out = HEAD.to_owned();
     let mut all = String::new();
     for (index, method) in methods.iter().enumerate() {
         let (constant, service) =
             (constant(method.name()), method.parent_service().name().to_owned());
-        let (name, permission) = (method.name(), declared(pool, method, "permission")?);
+        let (name, permission) = (method.name(), declared(method, "permission")?);
         let path = format!("/{package}.{service}/{name}");
         let (asking, answering) = (method.is_client_streaming(), method.is_server_streaming());
         let returns_secret = with_secrets.contains(&method.output());
-        let is_write =
-            declared(pool, method, "retry").is_ok_and(|retry| retry != "Read" && retry != "Crypto");
-        let approval = if is_write { approval_mode(pool, method)? } else { "Exempt" };
-        let allows_unconfirmed_disk =
-            method.options().get_extension(&unconfirmed_disk).as_bool() == Some(true);
+        let (options, retry) = (method.options(), declared(method, "retry"));
+        let is_write = retry.as_ref().is_ok_and(|retry| retry != "Read" && retry != "Crypto");
+        let approval = if is_write { approval_mode(method) } else { "Exempt" };
+        let allows_unconfirmed_disk = crate::flag(&options, "allows_unconfirmed_disk");
+        let cli = cli(method)?;
+        let is_routine = crate::option(&options, "routine")
+            .map_or(retry.as_deref() == Ok("Read"), |value| value == Value::Bool(true));
         write!(
             out,
             "\n/// `{service}.{name}`.
@@ -83,6 +94,8 @@ pub const {constant}: Method = Method {{
     is_write: {is_write},
     allows_unconfirmed_disk: {allows_unconfirmed_disk},
     approval: ApprovalMode::{approval},
+    cli: {cli:?},
+    is_routine: {is_routine},
 }};
 "
         )
@@ -95,38 +108,37 @@ pub const {constant}: Method = Method {{
 }
 
 /// Returns a write's `ApprovalMode`. An option counts only if it gives a reason.
-fn approval_mode(pool: &DescriptorPool, method: &MethodDescriptor) -> Result<&'static str, String> {
-    let options = method.options();
-    for (name, mode) in [
+fn approval_mode(method: &MethodDescriptor) -> &'static str {
+    let modes = [
         ("approval_narrow", "Narrow"),
         ("approval_exempt_if", "ExemptIf"),
         ("approval_exempt", "Exempt"),
-    ] {
-        let reason = options.get_extension(&crate::option(pool, name)?);
-        if reason.as_str().is_some_and(|reason| !reason.is_empty()) {
-            return Ok(mode);
-        }
+    ];
+    modes.into_iter().find(|(name, _)| has_reason(method, name)).map_or("Gated", |(_, mode)| mode)
+}
+
+fn cli(method: &MethodDescriptor) -> Result<Option<String>, String> {
+    let command = crate::text(&method.options(), "cli");
+    if command.is_none() && !has_reason(method, "cli_exempt") && !method.name().ends_with("Batch") {
+        return Err(format!("{} declares no `option (cli)`", method.full_name()));
     }
-    Ok("Gated")
+    Ok(command)
+}
+
+fn has_reason(method: &MethodDescriptor, name: &str) -> bool {
+    crate::text(&method.options(), name).is_some_and(|reason| !reason.is_empty())
 }
 
 /// Returns the value of a method's enum option as a Rust variant: `CreateKey` for
 /// `PERMISSION_CREATE_KEY`.
-pub(crate) fn declared(
-    pool: &DescriptorPool,
-    method: &MethodDescriptor,
-    name: &str,
-) -> Result<String, String> {
-    let option = crate::option(pool, name)?;
-    let options = method.options();
-    let number = match options.get_extension(&option).as_ref() {
-        Value::EnumNumber(number) if *number != 0 => *number,
-        _ => return Err(format!("{} declares no `option ({name})`", method.full_name())),
+pub(crate) fn declared(method: &MethodDescriptor, name: &str) -> Result<String, String> {
+    let Some(Value::EnumNumber(number @ 1..)) = crate::option(&method.options(), name) else {
+        return Err(format!("{} declares no `option ({name})`", method.full_name()));
     };
-    let kind = option.kind();
-    let (set, value) = kind
-        .as_enum()
-        .and_then(|set| Some((set, set.get_value(number)?)))
+    let extension = method.parent_pool().get_extension_by_name(&format!("{PUBLIC}.{name}"));
+    let (set, value) = extension
+        .and_then(|extension| extension.kind().as_enum().cloned())
+        .and_then(|set| Some((set.clone(), set.get_value(number)?)))
         .ok_or_else(|| format!("{}: unknown {name}", method.full_name()))?;
     let bare = value.name().trim_start_matches(&format!("{}_", constant(set.name())));
     Ok(bare.split('_').map(capitalised).collect())

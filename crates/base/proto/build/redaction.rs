@@ -7,16 +7,13 @@ use protox::prost_reflect::{
 };
 
 /// Returns the messages of a package that have a field marked `secret`.
-pub(crate) fn messages(
-    pool: &DescriptorPool,
-    package: &str,
-) -> Result<Vec<MessageDescriptor>, String> {
-    let option = crate::option(pool, "secret")?;
-    let is_secret = |field: &FieldDescriptor| {
-        field.options().get_extension(&option).as_bool().unwrap_or_default()
-    };
+pub(crate) fn messages(pool: &DescriptorPool, package: &str) -> Vec<MessageDescriptor> {
     let of_package = pool.all_messages().filter(|message| message.package_name() == package);
-    Ok(of_package.filter(|message| message.fields().any(|field| is_secret(&field))).collect())
+    of_package.filter(|message| message.fields().any(|field| is_secret(&field))).collect()
+}
+
+pub(crate) fn is_secret(field: &FieldDescriptor) -> bool {
+    crate::flag(&field.options(), "secret")
 }
 
 /// Writes the impls.
@@ -47,8 +44,7 @@ pub(crate) fn source(messages: &[MessageDescriptor]) -> Result<String, String> {
 
 fn value(field: &FieldDescriptor) -> Result<String, String> {
     let name = field.name();
-    let secret = crate::option(field.parent_pool(), "secret")?;
-    let is_secret = field.options().get_extension(&secret).as_bool().unwrap_or_default();
+    let is_secret = is_secret(field);
     if field.parent_message().parent_message().is_some() || in_oneof(field) {
         return Err(format!(
             "{}: a message with secrets may have no oneof and not lie inside another: the \

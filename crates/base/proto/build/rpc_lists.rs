@@ -37,20 +37,19 @@ use crate::methods::{constant, declared};
 /// Writes the macros, or says which method lacks an option.
 pub(crate) fn source(pool: &DescriptorPool, package: &str) -> Result<String, String> {
     let services = pool.services().filter(|service| service.package_name() == package);
-    services.map(|service| list(pool, &service)).collect()
+    services.map(|service| list(&service)).collect()
 }
 
-fn list(pool: &DescriptorPool, service: &ServiceDescriptor) -> Result<String, String> {
+fn list(service: &ServiceDescriptor) -> Result<String, String> {
     let (mut unary, mut batch, mut stream) = (String::new(), String::new(), String::new());
     for method in service.methods().filter(|method| !method.is_client_streaming()) {
         let name = method.name();
         let (rows, operation, rest) = if method.is_server_streaming() {
-            (&mut stream, name, format!("{} {name}Stream", declared(pool, &method, "audit")?))
+            (&mut stream, name, format!("{} {name}Stream", declared(&method, "audit")?))
         } else if let Some(item) = name.strip_suffix("Batch") {
             (&mut batch, item, format!("{item}Result {}_result", snake(item)))
         } else {
-            let (audit, retry) =
-                (declared(pool, &method, "audit")?, declared(pool, &method, "retry")?);
+            let (audit, retry) = (declared(&method, "audit")?, declared(&method, "retry")?);
             (&mut unary, name, format!("{audit} {retry}"))
         };
         let (request, response) = (method.input(), method.output());

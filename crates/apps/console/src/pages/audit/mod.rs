@@ -60,18 +60,8 @@ pub(super) fn operation(record: &v1::AuditRecord) -> &str {
 
 /// Tells whether a call only read metadata, as every open console does all the time.
 pub(super) fn is_routine(record: &v1::AuditRecord) -> bool {
-    let reads = [
-        "Describe",
-        "List",
-        "GetStatus",
-        "GetCallerIdentity",
-        "ReportAgent",
-        "Diagnose",
-        "WatchTopology",
-        "ValidatePolicy",
-        "SearchAudit",
-    ];
-    record.outcome == "OK" && reads.iter().any(|start| operation(record).starts_with(start))
+    let name = operation(record);
+    record.outcome == "OK" && v1::method::ALL.iter().any(|one| one.is_routine && one.name == name)
 }
 
 /// Returns the time of the search. Further pages keep it, so that new records do not shift them.

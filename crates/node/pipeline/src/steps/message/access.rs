@@ -1,17 +1,16 @@
 //! Messages of `PolicyService` and `CredentialService`.
 
 use twinkeep_core::access::{Grant, Scope};
-use twinkeep_core::credential::{JwtIssuer, KeySource, Serial};
-use twinkeep_core::id::{InstanceId, TokenId};
+use twinkeep_core::credential::{JwtIssuer, KeySource};
+use twinkeep_core::id::InstanceId;
 use twinkeep_core::name::{IssuerName, PolicyName};
 use twinkeep_core::policy::{Holder, Matched, PolicyLocation};
 use twinkeep_proto::v1;
 
-use super::{AuditFields, DENIED_BY, request, response};
+use super::{AuditFields, DENIED_BY, in_code};
 
 impl AuditFields {
-    fn target(&mut self, target: Option<&v1::PolicyTarget>) {
-        let Some(target) = target else { return };
+    pub(super) fn target(&mut self, target: &v1::PolicyTarget) {
         self.caller(&target.caller);
         self.parsed::<PolicyName>("policy", &target.name);
         self.key(&target.key_id);
@@ -103,59 +102,18 @@ impl AuditFields {
     }
 }
 
-request!(PutPolicyRequest, |m, a| {
-    a.target(m.target.as_ref());
-    a.word("template", &m.template);
-});
-response!(PutPolicyResponse);
-request!(DeletePolicyRequest, |m, a| a.target(m.target.as_ref()));
-response!(DeletePolicyResponse);
-request!(ListPoliciesRequest, |m, a| a.target(m.filter.as_ref()));
-response!(ListPoliciesResponse);
-request!(ExplainAccessRequest, |m, a| {
-    a.caller(&m.caller);
-    a.key(&m.key_id);
-    a.secret(&m.secret_name, &m.instance_id);
-});
-response!(ExplainAccessResponse);
-request!(ListResourceAccessRequest, |m, a| {
-    a.key(&m.key_id);
-    a.secret(&m.secret_name, &m.instance_id);
-});
-response!(ListResourceAccessResponse);
-request!(ValidatePolicyRequest, |m, a| a.target(m.target.as_ref()));
-response!(ValidatePolicyResponse);
+in_code!(ExplainAccessRequest, |m, a| a.secret(&m.secret_name, &m.instance_id));
 
-request!(ListCredentialsRequest, |m, a| a.caller(&m.caller));
-response!(ListCredentialsResponse);
-request!(RevokeCertificateRequest, |m, a| a.parsed::<Serial>("named-serial", &m.serial));
-response!(RevokeCertificateResponse, |m, a| {
+in_code!(RevokeCertificateResponse, |m, a| {
     m.certificates.first().iter().for_each(|named| a.caller(&named.caller));
     a.credentials(&m.certificates);
 });
-request!(RenewCertificateRequest, |_m, _a| ());
-response!(RenewCertificateResponse, |m, a| a.credentials(&m.certificate));
-request!(CreateTokenRequest, |m, a| a.caller(&m.caller));
-response!(CreateTokenResponse, |m, a| {
+in_code!(RenewCertificateResponse, |m, a| a.credentials(&m.certificate));
+in_code!(CreateTokenResponse, |m, a| {
     a.credentials(&m.credential);
     m.credential.iter().for_each(|token| a.detail("expires-unix-ms", token.expires_unix_ms));
 });
-request!(RevokeTokenRequest, |m, a| a.parsed::<TokenId>("token-id", &m.token_id));
-response!(RevokeTokenResponse, |m, a| m
-    .credential
-    .iter()
-    .for_each(|token| a.caller(&token.caller)));
-request!(PutJwtIssuerRequest, |m, a| m
-    .issuer
-    .iter()
-    .for_each(|issuer| a.parsed::<IssuerName>("issuer", &issuer.name)));
-response!(PutJwtIssuerResponse);
-request!(DeleteJwtIssuerRequest, |m, a| a.parsed::<IssuerName>("issuer", &m.name));
-response!(DeleteJwtIssuerResponse);
-request!(ListJwtIssuersRequest, |_m, _a| ());
-response!(ListJwtIssuersResponse);
-request!(GetCallerIdentityRequest, |_m, _a| ());
-response!(GetCallerIdentityResponse);
-
-request!(ReportAgentRequest, |_m, _a| ());
-response!(ReportAgentResponse);
+in_code!(RevokeTokenResponse, |m, a| m.credential.iter().for_each(|token| a.caller(&token.caller)));
+in_code!(PutJwtIssuerRequest, |m, a| {
+    m.issuer.iter().for_each(|issuer| a.parsed::<IssuerName>("issuer", &issuer.name));
+});

@@ -1,10 +1,10 @@
 //! Messages of `AccessPointService`. The record of a Put call has the name from the request and the
 //! definition that the call proposed.
 
-use twinkeep_core::access_point::{AccessPointEdit, ClientKeyId};
+use twinkeep_core::access_point::AccessPointEdit;
 use twinkeep_core::name::{NetworkRuleName, PolicyName};
 
-use super::{AuditFields, request, response};
+use super::{AuditFields, in_code};
 use crate::steps::bearer::sha256;
 
 impl AuditFields {
@@ -34,36 +34,19 @@ impl AuditFields {
     }
 }
 
-request!(PutAccessPointRequest, |m, a| m
-    .access_point
-    .iter()
-    .for_each(|point| a.caller(&point.name)));
-response!(PutAccessPointResponse);
-request!(DeleteAccessPointRequest, |m, a| a.caller(&m.name));
-response!(DeleteAccessPointResponse);
-request!(ListAccessPointsRequest, |m, a| a.caller(&m.name));
-response!(ListAccessPointsResponse);
+in_code!(PutAccessPointRequest, |m, a| {
+    m.access_point.iter().for_each(|point| a.caller(&point.name));
+});
 
-request!(PutAccessPointPolicyRequest, |m, a| {
+in_code!(PutAccessPointPolicyRequest, |m, a| {
     m.policy.iter().for_each(|policy| a.parsed::<PolicyName>("policy", &policy.name));
 });
-response!(PutAccessPointPolicyResponse);
-request!(DeleteAccessPointPolicyRequest, |m, a| a.parsed::<PolicyName>("policy", &m.name));
-response!(DeleteAccessPointPolicyResponse);
-request!(ListAccessPointPoliciesRequest, |m, a| a.parsed::<PolicyName>("policy", &m.name));
-response!(ListAccessPointPoliciesResponse);
 
-request!(PutNetworkRuleRequest, |m, a| {
+in_code!(PutNetworkRuleRequest, |m, a| {
     m.network_rule.iter().for_each(|rule| a.parsed::<NetworkRuleName>("network-rule", &rule.name));
 });
-response!(PutNetworkRuleResponse);
-request!(DeleteNetworkRuleRequest, |m, a| a.parsed::<NetworkRuleName>("network-rule", &m.name));
-response!(DeleteNetworkRuleResponse);
-request!(ListNetworkRulesRequest, |m, a| a.parsed::<NetworkRuleName>("network-rule", &m.name));
-response!(ListNetworkRulesResponse);
 
-request!(CreateClientKeyRequest, |m, a| a.caller(&m.access_point), wiping password);
-response!(CreateClientKeyResponse, |m, a| {
+in_code!(CreateClientKeyResponse, |m, a| {
     if let Some(key) = &m.client_key {
         a.detail("client-key", &key.client_key_id);
         a.detail(
@@ -73,10 +56,3 @@ response!(CreateClientKeyResponse, |m, a| {
         a.detail("not-after-unix-ms", key.not_after_unix_ms);
     }
 });
-request!(DeleteClientKeyRequest, |m, a| a.parsed::<ClientKeyId>("client-key", &m.client_key_id));
-response!(DeleteClientKeyResponse);
-request!(ListClientKeysRequest, |m, a| {
-    a.caller(&m.access_point);
-    a.parsed::<ClientKeyId>("client-key", &m.client_key_id);
-});
-response!(ListClientKeysResponse);

@@ -1,10 +1,10 @@
 //! Messages of `ApprovalService`.
 
-use twinkeep_core::approvals::{ApprovalId, Request, Rule};
+use twinkeep_core::approvals::{Request, Rule};
 use twinkeep_core::id::InstanceId;
 use twinkeep_core::name::CallerName;
 
-use super::{AuditFields, request, response};
+use super::{AuditFields, in_code};
 use crate::parse::field;
 
 impl AuditFields {
@@ -22,10 +22,7 @@ impl AuditFields {
     }
 }
 
-request!(PutApprovalRuleRequest, |m, a| {
-    a.instance_or_name(&m.instance_id);
-    a.detail("required", m.required);
-    a.detail("lifetime-s", m.lifetime_s);
+in_code!(PutApprovalRuleRequest, |m, a| {
     for approver in m.approvers.iter().take(Rule::APPROVERS_MAX) {
         a.parsed::<CallerName>("approver", &approver.caller);
         if approver.public_key.len() == 32 {
@@ -33,22 +30,6 @@ request!(PutApprovalRuleRequest, |m, a| {
         }
     }
 });
-response!(PutApprovalRuleResponse);
-request!(DeleteApprovalRuleRequest, |m, a| a.instance_or_name(&m.instance_id));
-response!(DeleteApprovalRuleResponse);
-request!(ListApprovalRulesRequest, |_m, _a| ());
-response!(ListApprovalRulesResponse);
-request!(ListApprovalsRequest, |m, a| a.parsed::<ApprovalId>("approval", &m.approval_id));
-response!(ListApprovalsResponse);
-request!(ApproveChangeRequest, |m, a| {
-    a.parsed::<ApprovalId>("approval", &m.approval_id);
-    a.parsed::<CallerName>("approver", &m.approver);
-});
-response!(ApproveChangeResponse);
-request!(RejectChangeRequest, |m, a| a.parsed::<ApprovalId>("approval", &m.approval_id));
-response!(RejectChangeResponse);
-request!(SetApprovalReasonRequest, |m, a| {
-    a.parsed::<ApprovalId>("approval", &m.approval_id);
+in_code!(SetApprovalReasonRequest, |m, a| {
     field::reason(&m.reason).iter().for_each(|reason| a.detail("reason", reason));
 });
-response!(SetApprovalReasonResponse);

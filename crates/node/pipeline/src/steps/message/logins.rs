@@ -1,15 +1,13 @@
-//! Messages of `LoginService`.
+//! Messages of `LoginService`. A login's role is recorded once it is found: a name that is not a
+//! role's may be a misplaced secret.
 
-use twinkeep_core::id::Accessor;
 use twinkeep_core::login::{AuthMount, Method, RoleName, RoleSettings};
 use twinkeep_proto::v1;
-use zeroize::Zeroize as _;
 
-use super::{AuditFields, RequestMessage, request, response};
+use super::{AuditFields, in_code};
 
 impl AuditFields {
-    fn login_role(&mut self, role: Option<&v1::LoginRoleName>) {
-        let Some(role) = role else { return };
+    pub(super) fn login_role(&mut self, role: &v1::LoginRoleName) {
         self.instance_or_name(&role.instance_id);
         if let (Ok(mount), Ok(name)) =
             (role.mount.parse::<AuthMount>(), role.name.parse::<RoleName>())
@@ -55,54 +53,23 @@ impl AuditFields {
     }
 }
 
-impl RequestMessage for v1::LoginRequest {
-    fn min_state_index(&self) -> u64 {
-        self.min_state_index
-    }
-
-    /// The role is recorded once it is found: a name that is none may be a misplaced secret.
-    fn annotate(&self, _: &mut AuditFields) {}
-
-    fn wipe(&mut self) {
-        self.secret_id.zeroize();
-        self.jwt.zeroize();
-    }
-
-    fn login(&self) -> Option<&Self> {
-        Some(self)
-    }
-}
-response!(LoginResponse, |m, a| a.expiry(m.details.as_ref()));
-request!(CreateChildTokenRequest, |_m, _a| ());
-response!(CreateChildTokenResponse, |m, a| {
+in_code!(LoginResponse, |m, a| a.expiry(m.details.as_ref()));
+in_code!(CreateChildTokenResponse, |m, a| {
     m.details.iter().for_each(|child| a.detail("child-token", &child.id));
     a.expiry(m.details.as_ref());
 });
-request!(RenewOwnTokenRequest, |_m, _a| ());
-response!(RenewOwnTokenResponse, |m, a| {
+in_code!(RenewOwnTokenResponse, |m, a| {
     a.expiry(m.details.as_ref());
     a.detail("extended", m.outcome() == v1::RenewalOutcome::Extended);
 });
-request!(RevokeOwnTokenRequest, |_m, _a| ());
-response!(RevokeOwnTokenResponse);
-request!(PutLoginRoleRequest, |m, a| a
-    .login_role(m.role.as_ref().and_then(|role| role.name.as_ref())));
-response!(PutLoginRoleResponse);
-request!(DeleteLoginRoleRequest, |m, a| a.login_role(m.role.as_ref()));
-response!(DeleteLoginRoleResponse);
-request!(ListLoginRolesRequest, |m, a| a.login_role(m.filter.as_ref()));
-response!(ListLoginRolesResponse);
-request!(CreateSecretIdRequest, |m, a| a.login_role(m.role.as_ref()), wiping secret_id);
-response!(CreateSecretIdResponse, |m, a| if let Some(secret) = &m.details {
-    a.detail("secret-id", &secret.accessor);
-    a.detail("expires-unix-ms", secret.expires_unix_ms);
-    secret.uses_left.iter().for_each(|uses| a.detail("uses", uses));
-    a.cidrs("cidr", &secret.cidrs);
+in_code!(PutLoginRoleRequest, |m, a| {
+    m.role.iter().flat_map(|role| &role.name).for_each(|name| a.login_role(name));
 });
-request!(RevokeSecretIdRequest, |m, a| {
-    a.login_role(m.role.as_ref());
-    a.parsed::<Accessor>("secret-id", &m.accessor);
-}, wiping secret_id);
-response!(RevokeSecretIdResponse);
-request!(ListSecretIdsRequest, |m, a| a.login_role(m.role.as_ref()), wiping secret_id);
-response!(ListSecretIdsResponse);
+in_code!(CreateSecretIdResponse, |m, a| {
+    if let Some(secret) = &m.details {
+        a.detail("secret-id", &secret.accessor);
+        a.detail("expires-unix-ms", secret.expires_unix_ms);
+        secret.uses_left.iter().for_each(|uses| a.detail("uses", uses));
+        a.cidrs("cidr", &secret.cidrs);
+    }
+});

@@ -1,10 +1,14 @@
 //! The traits through which the gate reads every request and response.
+//!
+//! `declared` implements them from the options in the protos. The modules of the services add the
+//! audit details that options cannot describe.
 
 mod access;
 mod access_points;
 mod approvals;
 mod control;
 mod crypto;
+mod declared;
 mod details;
 mod logins;
 mod rotation;
@@ -18,7 +22,7 @@ use twinkeep_audit::call::{Context, Decision, Resource};
 use twinkeep_core::id::{InstanceId, KeyId, KeyVersionNumber, NodeId};
 use twinkeep_core::key::Algorithm;
 use twinkeep_core::name::{CallerName, InstanceName};
-use twinkeep_proto::v1::ContextPair;
+use twinkeep_envelope::ciphertext::Header;
 
 use crate::parse::reference::{AliasRef, KeyRef};
 use crate::parse::wire::Wire as _;
@@ -240,15 +244,6 @@ impl AuditFields {
         self.algorithm = Algorithm::optional("algorithm", number).ok().flatten();
     }
 
-    fn context(&mut self, pairs: &[ContextPair], aad: &[u8]) {
-        if !aad.is_empty() {
-            self.context = Some(Context::from_bytes(aad));
-        } else if !pairs.is_empty() {
-            let pairs = pairs.iter().map(|pair| (pair.key.as_str(), pair.value.as_str()));
-            self.context = Some(Context::from_pairs(pairs));
-        }
-    }
-
     /// Adds a derivation context by its digest, like associated data: it can be any bytes.
     fn derivation(&mut self, kind: &'static str, context: &[u8]) {
         if !context.is_empty() {
@@ -299,71 +294,19 @@ impl AuditFields {
     }
 }
 
-macro_rules! request {
-    (
-        $name:ident, |$message:ident, $fields:ident| $annotate:expr $(, wiping $($secret:ident),+)?
-    ) => {
-        impl super::RequestMessage for twinkeep_proto::v1::$name {
-            fn min_state_index(&self) -> u64 {
-                self.min_state_index
-            }
-
-            fn annotate(&self, $fields: &mut super::AuditFields) {
+/// Adds the details that field options cannot describe, for a message with `audited_in_code`.
+macro_rules! in_code {
+    ($name:ident, |$message:ident, $fields:ident| $add:expr) => {
+        impl super::declared::Details for twinkeep_proto::v1::$name {
+            fn add_details(&self, $fields: &mut super::AuditFields) {
                 let $message = self;
-                $annotate
-            }
-
-            fn encoded(&self) -> Option<Vec<u8>> {
-                Some(prost::Message::encode_to_vec(self))
-            }
-
-            $(fn wipe(&mut self) {
-                $(zeroize::Zeroize::zeroize(&mut self.$secret);)+
-            })?
-        }
-    };
-}
-
-macro_rules! response {
-    ($name:ident $(, |$message:ident, $fields:ident| $annotate:expr)?) => {
-        impl super::ResponseMessage for twinkeep_proto::v1::$name {
-            fn state_index(&mut self) -> &mut u64 {
-                &mut self.state_index
-            }
-
-            $(fn annotate(&self, $fields: &mut super::AuditFields) {
-                let $message = self;
-                $annotate
-            })?
-        }
-    };
-}
-
-/// A response of the crypto service: it has a payload, and depends on a freshness lease.
-macro_rules! product {
-    ($name:ident) => {
-        product!($name, |_response| 0);
-    };
-    ($name:ident, |$message:ident| $bytes:expr) => {
-        impl super::ResponseMessage for twinkeep_proto::v1::$name {
-            fn state_index(&mut self) -> &mut u64 {
-                &mut self.state_index
-            }
-
-            fn state_age_ms(&mut self) -> Option<&mut u64> {
-                Some(&mut self.state_age_ms)
-            }
-
-            fn output_bytes(&self) -> usize {
-                let $message = self;
-                $bytes
+                $add
             }
         }
     };
 }
 
-use twinkeep_envelope::ciphertext::Header;
-use {product, request, response};
+use in_code;
 
 #[cfg(test)]
 mod tests {

@@ -2,20 +2,16 @@
 
 use twinkeep_core::address::HostPort;
 use twinkeep_core::name::ConnectionName;
-use twinkeep_core::secret::{AccountName, DatabaseConnection, SecretName, VersionId};
+use twinkeep_core::secret::{AccountName, DatabaseConnection, SecretName};
 use twinkeep_proto::v1;
 
 use super::details::CERTIFICATES_MAX;
-use super::{AuditFields, request, response};
+use super::{AuditFields, in_code};
 
 impl AuditFields {
-    fn connection(&mut self, name: &str) {
-        self.parsed::<ConnectionName>("connection", name);
-    }
-
     pub(super) fn rotation_policy(&mut self, policy: Option<&v1::SecretRotationPolicy>) {
         let Some(policy) = policy else { return };
-        self.connection(&policy.connection);
+        self.parsed::<ConnectionName>("connection", &policy.connection);
         if policy.two_accounts {
             self.detail("accounts", 2);
         }
@@ -25,10 +21,7 @@ impl AuditFields {
     }
 }
 
-request!(PutDatabaseConnectionRequest, |m, a| {
-    a.instance_or_name(&m.instance_id);
-    a.connection(&m.name);
-    a.choice("engine", m.engine().as_str_name(), "DATABASE_ENGINE_");
+in_code!(PutDatabaseConnectionRequest, |m, a| {
     a.parsed::<HostPort>("address", m.address.trim());
     a.word("database", &m.database);
     a.parsed::<SecretName>("admin-secret", &m.admin_secret);
@@ -37,27 +30,9 @@ request!(PutDatabaseConnectionRequest, |m, a| {
     let accounts = m.accounts.iter().take(DatabaseConnection::ACCOUNTS_MAX);
     accounts.for_each(|name| a.parsed::<AccountName>("account", name));
 });
-response!(PutDatabaseConnectionResponse);
-request!(ListDatabaseConnectionsRequest, |m, a| a.instance(&m.instance_id));
-response!(ListDatabaseConnectionsResponse);
-request!(DeleteDatabaseConnectionRequest, |m, a| {
-    a.instance_or_name(&m.instance_id);
-    a.connection(&m.name);
-});
-response!(DeleteDatabaseConnectionResponse);
-request!(UpdateSecretRotationPolicyRequest, |m, a| {
-    a.secret(&m.name, &m.instance_id);
+in_code!(UpdateSecretRotationPolicyRequest, |m, a| {
     a.rotation_policy(m.rotation.as_ref());
     if m.remove {
         a.detail("action", "remove");
     }
 });
-response!(UpdateSecretRotationPolicyResponse);
-request!(RotateSecretRequest, |m, a| {
-    a.secret(&m.name, &m.instance_id);
-    a.parsed::<VersionId>("secret-version", &m.version_id);
-    if m.force {
-        a.detail("action", "force");
-    }
-});
-response!(RotateSecretResponse);
