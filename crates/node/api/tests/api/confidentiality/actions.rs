@@ -104,23 +104,23 @@ fn instance_api() -> Vec<Action> {
     actions
 }
 
-/// Builds descriptors from prost's attributes, because the instance API has no proto file.
+/// Builds descriptors from the lines of the proto file, such as `bytes aad = 4;`.
 fn instance_messages() -> DescriptorPool {
-    let field = |text: &str| {
-        let kind = format!("TYPE_{}", text.split([',', ' ']).next()?.to_uppercase());
-        let (number, rest) = text.split_once("tag = \"")?.1.split_once('"')?;
+    let field = |line: &str| {
+        let (declaration, number) = line.strip_suffix(';')?.split_once(" = ")?;
+        let mut words = declaration.rsplit(' ');
+        let (name, kind) = (words.next()?, words.next()?.to_uppercase());
         Some(FieldDescriptorProto {
-            name: rest.split_once(':')?.0.rsplit(' ').next().map(str::to_owned),
+            name: Some(name.to_owned()),
             number: number.parse().ok(),
-            r#type: Type::from_str_name(&kind).map(Into::into),
+            r#type: Type::from_str_name(&format!("TYPE_{kind}")).map(Into::into),
             ..Default::default()
         })
     };
-    let structs =
-        source!("crates/frontends/gateway/src/alibaba/instance/messages.rs").split(") struct ");
-    let message_type = structs.skip(1).map(|text| DescriptorProto {
+    let proto = source!("crates/frontends/gateway/proto/alibaba_instance.proto");
+    let message_type = proto.split("\nmessage ").skip(1).map(|text| DescriptorProto {
         name: text.split(' ').next().map(str::to_owned),
-        field: text.split("#[prost(").filter_map(field).collect(),
+        field: text.lines().filter_map(field).collect(),
         ..Default::default()
     });
     let file = FileDescriptorProto { message_type: message_type.collect(), ..Default::default() };
