@@ -1,98 +1,44 @@
 //! The gate, which runs the steps of every call in the order that the parent module lists.
 
-use std::future::Future;
-use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::time::Duration;
+use std::sync::atomic::AtomicBool;
 
 use futures::stream::BoxStream;
-use futures::{Stream, StreamExt as _, stream};
-use parking_lot::Mutex;
+use futures::{StreamExt as _, stream};
 use twinkeep_audit::Log;
-use twinkeep_core::access::{Class, Permission, Resource};
 use twinkeep_core::clock::Clock;
 use twinkeep_core::id::{ClusterId, RequestId};
-use twinkeep_core::login::RoleIdentity;
-use twinkeep_core::name::CallerName;
 use twinkeep_net::budget::Ledger;
-use twinkeep_proto::v1::method::{self, ApprovalMode, Method};
-use twinkeep_proto::v1::{ErrorReason, LoginRequest};
+use twinkeep_proto::v1::ErrorReason;
+use twinkeep_proto::v1::method::{ApprovalMode, Method};
 
 use super::audit::{FollowerRecord, PendingRecord, Unsynced};
-use super::authenticate::Authenticated;
 use super::batch::{self, BatchState};
 use super::call::AdmittedCall;
 use super::change::Changes;
 use super::context::RequestContext;
-use super::deadline;
 use super::group::{Follower, Followers};
+use super::handle::{Handle, HandleStream, Responses};
 use super::memory::charge_batch;
 use super::message::{RequestMessage as _, ResponseMessage, Wiped};
 use super::meter::Meter;
 use super::operation::{AuditClass, Batched, Declared, Operation, OperationSpec};
-use super::permits::{CallerPermits, Permit};
+use super::permits::CallerPermits;
 use super::principal::{Peer, Principal};
 use super::propagation::may_repeat_removal;
-use super::rate_limit::count_for_caller;
 use super::refusals::Refusals;
+use super::request_ids::RequestIds;
 use super::scan::is_scan;
 use super::session::Session;
 use super::short_path::NextStep;
 use super::trace;
 use crate::error::failure::{self, Failure};
-use crate::error::{CallError, Invalid, Unauthenticated};
+use crate::error::{CallError, Invalid};
 use crate::limits::{
-    BATCH_BYTES_MAX, BATCH_ITEMS_MAX, CALLER_CALLS_MAX, CALLER_STREAMS_MAX, QUEUE_TIME_MAX, check,
+    BATCH_BYTES_MAX, BATCH_ITEMS_MAX, CALLER_CALLS_MAX, CALLER_STREAMS_MAX, check,
 };
 use crate::ports::{ControlPlane, Ports};
 use crate::state::Caches;
-use crate::state::caller::Caller;
-use crate::state::records::Cached;
-
-/// Runs one operation. The gate may call it again with the same request if state that it depends on
-/// changed meanwhile ([`CallError::ConcurrentChange`]).
-pub trait Handle<O: Operation>: Send + Sync {
-    /// Whether [`Self::handle_now`] is implemented. Logins and calls that may need an approval
-    /// cannot have a short path.
-    const HAS_SHORT_PATH: bool = false;
-
-    /// As [`Self::handle`], without waiting, and also for the followers that can share the work.
-    /// Returns `None` if the call has to wait.
-    fn handle_now(
-        &self,
-        _call: &AdmittedCall,
-        _request: &O::Request,
-        _followers: &mut Followers<'_, O>,
-    ) -> Result<Option<O::Response>, CallError> {
-        Ok(None)
-    }
-
-    /// Handles an admitted call.
-    fn handle(
-        &self,
-        call: &AdmittedCall,
-        request: &O::Request,
-    ) -> impl Future<Output = Result<O::Response, CallError>> + Send;
-}
-
-/// Opens the stream of one operation.
-pub trait HandleStream<O: Operation>: Send + Sync {
-    /// Handles an admitted call by opening a stream. Before each message, the gate checks that the
-    /// caller is still authorized.
-    fn open(
-        &self,
-        call: &AdmittedCall,
-        request: &O::Request,
-    ) -> impl Future<Output = Result<ResponseStream<O>, CallError>> + Send;
-}
-
-/// The messages of a stream.
-pub type ResponseStream<O> =
-    Pin<Box<dyn Stream<Item = Result<<O as Operation>::Response, CallError>> + Send>>;
-
-/// The messages of a stream as a front end receives them.
-pub type Responses<T> = BoxStream<'static, Result<T, Failure>>;
 
 /// The single entry point of all calls. Shared by all services of a node.
 pub struct Gate {
@@ -111,7 +57,7 @@ pub struct Gate {
     meter: Meter,
     previewer: super::Previewer,
     /// Set once the cluster is known to need no migration.
-    is_migrated: AtomicBool,
+    pub(super) is_migrated: AtomicBool,
 }
 
 impl Gate {
@@ -382,198 +328,6 @@ impl Gate {
         PendingRecord::new(method, audit, request, context, clock, self.meter.clone())
     }
 
-    /// Authenticates the caller and checks that it has the permission in some scope, before the
-    /// request is validated.
-    #[expect(clippy::result_large_err, reason = "both variants hold the audit record")]
-    async fn admit(
-        &self,
-        operation: &'static OperationSpec,
-        audit_record: PendingRecord,
-        min_state_index: u64,
-        login: Option<&LoginRequest>,
-    ) -> Result<AdmittedCall, (PendingRecord, CallError)> {
-        let checked = self.check_caller(operation, &audit_record, min_state_index, login).await;
-        match checked {
-            Ok(checked) => Ok(self.admitted(operation, audit_record, checked)),
-            Err(error) => {
-                self.attribute_failure(&audit_record, &error, true);
-                Err((audit_record, error))
-            }
-        }
-    }
-
-    pub(super) fn admitted(
-        &self,
-        operation: &'static OperationSpec,
-        audit_record: PendingRecord,
-        CheckedCaller { authenticated, caller, permit, state_index }: CheckedCaller,
-    ) -> AdmittedCall {
-        let deadline = audit_record.deadline;
-        AdmittedCall {
-            operation,
-            audit_record,
-            authenticated,
-            caller,
-            managed_keys: Mutex::default(),
-            used_access: Mutex::default(),
-            searched: Mutex::default(),
-            gating: Mutex::default(),
-            read_secret: Mutex::default(),
-            _permit: permit,
-            caches: Arc::clone(&self.caches),
-            dependencies: Mutex::default(),
-            counted_in: Mutex::default(),
-            is_rate_counted: AtomicBool::new(false),
-            open_write: Mutex::default(),
-            deadline,
-            admitted_at: deadline::now(),
-            state_index,
-            observed: AtomicU64::new(0),
-            batch: None,
-        }
-    }
-
-    async fn check_caller(
-        &self,
-        operation: &OperationSpec,
-        audit_record: &PendingRecord,
-        min_state_index: u64,
-        login: Option<&LoginRequest>,
-    ) -> Result<CheckedCaller, CallError> {
-        audit_record.take_permit(&self.audit)?;
-        // Also here, because a login has effects before its sender is checked.
-        self.check_migrated(operation)?;
-        let authenticated = match login {
-            Some(login) => Box::pin(self.log_in(login, audit_record)).await,
-            None => {
-                Authenticated::of(
-                    &audit_record.peer,
-                    &self.caches,
-                    self.cluster,
-                    self.clock.unix_ms(),
-                )
-                .await
-            }
-        };
-        let (authenticated, permit) = self.check_sender(operation, audit_record, authenticated)?;
-        if min_state_index > self.control.applied_index() {
-            self.place_waiting(audit_record, &authenticated);
-            let applied = self.control.wait_applied(min_state_index, audit_record.deadline);
-            audit_record.shedding.bound(applied).await.ok_or(CallError::StateBehind)??;
-        }
-        self.check_permission(operation, audit_record, authenticated, permit)
-    }
-
-    /// Until the cluster is migrated, admits only the calls that unseal, seal or examine a node.
-    /// All other handlers, and the access rules, assume a served cluster version.
-    fn check_migrated(&self, operation: &OperationSpec) -> Result<(), CallError> {
-        const ALLOWED: [Method; 5] = [
-            method::UNSEAL,
-            method::SEAL,
-            method::GET_STATUS,
-            method::LIST_MEMBERS,
-            method::DIAGNOSE,
-        ];
-        if self.is_migrated.load(Ordering::Relaxed) {
-            return Ok(());
-        }
-        if !self.caches.records.cluster_version()?.needs_migration() {
-            self.is_migrated.store(true, Ordering::Relaxed);
-        } else if !ALLOWED.contains(&operation.method) {
-            return Err(CallError::MigrationRequired);
-        }
-        Ok(())
-    }
-
-    /// The checks that precede the wait for `min_state_index`.
-    pub(super) fn check_sender(
-        &self,
-        operation: &OperationSpec,
-        audit_record: &PendingRecord,
-        authenticated: Result<Authenticated, CallError>,
-    ) -> Result<(Authenticated, Option<Permit>), CallError> {
-        self.check_migrated(operation)?;
-        let authenticated = authenticated.inspect_err(|error| {
-            if let CallError::Unauthenticated(Unauthenticated::Revoked(id)) = error {
-                audit_record.annotate(|fields| fields.detail("revoked-credential", id));
-            }
-        })?;
-        let name = &authenticated.name;
-        self.claim_connection(&audit_record.peer, name, authenticated.instance());
-        audit_record.set_principal(audit_record.peer.principal(Some(name)));
-        audit_record.annotate(|fields| authenticated.annotate(fields));
-        self.check_connection(&audit_record.peer, &authenticated)?;
-        if is_too_late(operation, audit_record.waited) {
-            return Err(CallError::Overloaded);
-        }
-        audit_record.shed_if_disk_is_slow()?;
-        // Before roles and keys are looked up: an old disk that lacks one would cause a
-        // non-retryable error.
-        if !self.control.is_disk_confirmed() && !operation.method.allows_unconfirmed_disk {
-            return Err(CallError::DiskUnconfirmed);
-        }
-        // Before the wait, which any authenticated caller can reach.
-        let is_counted =
-            !operation.method.server_streaming && operation.audit != AuditClass::BestEffort;
-        let permit =
-            is_counted.then(|| self.call_permits.take(authenticated.account())).transpose()?;
-        Ok((authenticated, permit))
-    }
-
-    /// The checks that follow the wait for `min_state_index`.
-    pub(super) fn check_permission(
-        &self,
-        operation: &OperationSpec,
-        audit_record: &PendingRecord,
-        authenticated: Authenticated,
-        permit: Option<Permit>,
-    ) -> Result<CheckedCaller, CallError> {
-        let name = &authenticated.name;
-        // Read before the state, so that the response never claims a newer index than it reflects.
-        let state_index = self.control.applied_index();
-        let caller = self.caches.records.caller_in(name, authenticated.instance())?;
-        // Before the permission, because a denied write costs a synced audit record.
-        count_for_caller(&self.caches, operation, &caller, authenticated.account(), &*self.clock)?;
-        if !caller.holds(operation.permission) {
-            return Err(CallError::Denied(operation.permission));
-        }
-        if let Some(request) = &audit_record.peer.vault_request
-            && caller.binding.refuses_vault_request(operation.permission, request)
-        {
-            return Err(CallError::Denied(operation.permission));
-        }
-        authenticated.check_may_call(operation.permission, &caller)?;
-        if let Some(statement) =
-            caller.denying_statement(operation.permission, audit_record.source())
-        {
-            audit_record.annotate(|fields| fields.denied_by(statement));
-            return Err(CallError::DeniedByPolicy(operation.permission));
-        }
-        // The wait may have applied its revocation.
-        if !authenticated.holds(&self.caches.records)? {
-            return Err(CallError::ConcurrentChange);
-        }
-        // Other permissions are authorized by the handler, for each resource.
-        audit_record.set_authorized(operation.permission.class() == Class::Basic);
-        Ok(CheckedCaller { authenticated, caller, permit, state_index })
-    }
-
-    /// Admits a connection that is over the port's limit for an operator, or in place of one of an
-    /// instance that has more.
-    fn check_connection(&self, peer: &Peer, sender: &Authenticated) -> Result<(), CallError> {
-        let Some(slot) = peer.spare.as_ref().filter(|slot| !slot.try_promote()) else {
-            return Ok(());
-        };
-        let caller = self.caches.records.caller_in(&sender.name, sender.instance())?;
-        let has = |permission| caller.rights.allow(permission, Resource::Cluster);
-        if !has(Permission::GetClusterStatus) && !has(Permission::Unseal) {
-            let has_slot = peer.account.as_ref().is_some_and(|one| one.displace_larger_instance());
-            return has_slot.then_some(()).ok_or(CallError::ConnectionsFull);
-        }
-        slot.keep();
-        Ok(())
-    }
-
     /// Runs the handler and the recheck, and repeats both if the handler's dependencies changed.
     async fn run_handler<O, H>(
         &self,
@@ -663,60 +417,6 @@ impl Gate {
     pub fn failure(&self, error: &CallError, request: RequestId, method: Method) -> Failure {
         Failure::new(error, request, method, self.control.leader().map(|leader| leader.address))
     }
-
-    pub(super) fn time_left(
-        &self,
-        authenticated: &Authenticated,
-        peer: &Peer,
-    ) -> Result<Duration, Unauthenticated> {
-        if matches!(authenticated.holds(&self.caches.records), Ok(false)) {
-            return Err(Unauthenticated::Signature(
-                "the credential was revoked, its CA was retired, or its JWT issuer has changed",
-            ));
-        }
-        authenticated.time_left(peer, self.cluster, self.clock.unix_ms())
-    }
-
-    /// Tells whether a sender has a certificate that is not known to be revoked, or a valid bearer
-    /// token. Its connection then counts against its caller. Unlike [`Self::accepts`], this has no
-    /// effect on the call, which may wait for newer state.
-    pub async fn has_valid_credential(&self, peer: &Peer) -> bool {
-        let now_ms = self.clock.unix_ms();
-        let Some(facts) = peer.certificate() else {
-            let known = Authenticated::of(peer, &self.caches, self.cluster, now_ms).await;
-            return known.map(|one| self.claim_connection(peer, &one.name, one.instance())).is_ok();
-        };
-        let id = twinkeep_core::credential::CredentialId::Certificate(facts.serial);
-        let is_valid = !self.caches.records.is_revoked(id).is_ok_and(|is_revoked| *is_revoked);
-        if is_valid && let Ok(name) = peer.caller(self.cluster, now_ms / 1000) {
-            self.claim_connection(peer, &name, None);
-        }
-        is_valid
-    }
-
-    /// Checks a credential ahead of its call. If a bearer token fails, so will the call, whatever
-    /// happens in between.
-    pub async fn accepts(&self, peer: &Peer) -> bool {
-        peer.certificate().is_some() || self.bearer_caller(peer).await.is_some()
-    }
-
-    /// As [`Self::accepts`], for a bearer token only; returns its caller and its login role.
-    pub async fn bearer_caller(&self, peer: &Peer) -> Option<(CallerName, Option<RoleIdentity>)> {
-        let Principal::Bearer(bearer) = &peer.principal else { return None };
-        let refusal =
-            match Authenticated::of(peer, &self.caches, self.cluster, self.clock.unix_ms()).await {
-                Ok(known) => {
-                    self.claim_connection(peer, &known.name, known.instance());
-                    return Some((known.name.clone(), known.role().cloned()));
-                }
-                Err(CallError::Unauthenticated(refusal)) => refusal,
-                Err(_) => Unauthenticated::Unverifiable(
-                    "this node cannot read its state; call another node",
-                ),
-            };
-        bearer.0.refusal.get_or_init(|| refusal);
-        None
-    }
 }
 
 /// Sets the index and age of the state that a call's responses reflect.
@@ -734,22 +434,6 @@ pub(super) fn stamp<'a, T: ResponseMessage>(
     }
 }
 
-/// A caller that has passed the gate's checks.
-pub(super) struct CheckedCaller {
-    authenticated: Authenticated,
-    caller: Cached<Caller>,
-    permit: Option<Permit>,
-    state_index: u64,
-}
-
-/// Tells whether a cryptographic call was queued too long. Opening a stream is exempt: it costs
-/// little, and flow control bounds its messages.
-fn is_too_late(operation: &OperationSpec, waited: Duration) -> bool {
-    waited > QUEUE_TIME_MAX
-        && matches!(operation.method.service, "CryptoService" | "DataKeyService")
-        && !operation.method.client_streaming
-}
-
 fn check_batch<R: prost::Message>(items: &[R]) -> Result<(), CallError> {
     if items.is_empty() {
         let hint = "give at least one item";
@@ -758,44 +442,4 @@ fn check_batch<R: prost::Message>(items: &[R]) -> Result<(), CallError> {
     check("items", items.len(), BATCH_ITEMS_MAX, "split the batch")?;
     let bytes = items.iter().map(prost::Message::encoded_len).sum();
     Ok(check("bytes of all items", bytes, BATCH_BYTES_MAX, "split the batch")?)
-}
-
-/// Gives each request an id: eight random bytes of the process, then a counter.
-pub(super) struct RequestIds {
-    process: u64,
-    next: AtomicU64,
-}
-
-impl Default for RequestIds {
-    fn default() -> Self {
-        // The standard library seeds its hasher from the operating system; ids are names, not
-        // secrets.
-        use std::hash::{BuildHasher as _, RandomState};
-        Self { process: RandomState::new().hash_one(0_u8), next: AtomicU64::new(0) }
-    }
-}
-
-impl RequestIds {
-    pub(super) fn next(&self) -> RequestId {
-        let count = self.next.fetch_add(1, Ordering::Relaxed);
-        let mut bytes = [0; 16];
-        bytes[..8].copy_from_slice(&self.process.to_be_bytes());
-        bytes[8..].copy_from_slice(&count.to_be_bytes());
-        RequestId::from_bytes(bytes)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::steps::operation::{CreateKey, CryptoStream, Encrypt, Seal};
-
-    #[test]
-    fn use_of_keys_is_shed_and_control_is_not() {
-        let late = QUEUE_TIME_MAX + Duration::from_millis(1);
-        assert!(is_too_late(Encrypt::SPEC, late));
-        assert!(!is_too_late(Encrypt::SPEC, QUEUE_TIME_MAX));
-        assert!(!is_too_late(CreateKey::SPEC, late) && !is_too_late(Seal::SPEC, late));
-        assert!(!is_too_late(CryptoStream::SPEC, late));
-    }
 }

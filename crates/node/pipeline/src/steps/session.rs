@@ -11,8 +11,9 @@ use twinkeep_proto::v1::crypto_stream_response::Result as CallResult;
 
 use super::authenticate::Authenticated;
 use super::context::{FrontEnd, RequestContext};
-use super::gate::{Gate, Handle};
+use super::gate::Gate;
 use super::group::{Follower, Followers};
+use super::handle::Handle;
 use super::message::Wiped;
 use super::operation::{Declared, Operation};
 use super::permits::Permit;

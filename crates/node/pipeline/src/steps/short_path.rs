@@ -7,8 +7,9 @@
 use super::AdmittedCall;
 use super::audit::{PendingRecord, Unsynced};
 use super::authenticate::Authenticated;
-use super::gate::{Gate, Handle, stamp};
+use super::gate::{Gate, stamp};
 use super::group::Followers;
+use super::handle::Handle;
 use super::message::RequestMessage as _;
 use super::operation::{Operation, OperationSpec};
 use super::permits::Permit;
