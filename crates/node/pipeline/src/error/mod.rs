@@ -3,26 +3,28 @@
 //! [`CallError`] holds the facts, `reason.rs` gives each error its stable reason and status code,
 //! and `failure.rs` turns it into what the caller sees.
 
+mod convert;
 pub mod failure;
+mod invalid;
 mod log_limit;
 mod port;
 pub mod reason;
+mod unauthenticated;
 
 use std::time::Duration;
 
-use twinkeep_audit::{AppendError, Outage, TailError};
+use twinkeep_audit::{AppendError, TailError};
 use twinkeep_core::access::{Permission, Role};
-use twinkeep_core::external::ExternalRefusal;
-use twinkeep_core::hsm::HsmRefusal;
 use twinkeep_core::id::{ApprovalId, InstanceId, KeyId, KeyVersionNumber, NodeId};
-use twinkeep_core::instance::InstanceRefusal;
 use twinkeep_core::key::{KeyState, KeyUsage};
-use twinkeep_core::lifecycle::{AliasName, LifecycleRefusal};
+use twinkeep_core::lifecycle::AliasName;
 use twinkeep_core::outcome::{Applied, Refusal};
-use twinkeep_core::secret::{AccountName, RotationRefusal, SecretName, SecretRefusal};
+use twinkeep_core::secret::{AccountName, SecretName};
 use twinkeep_core::state::Fault;
 
+pub use self::invalid::Invalid;
 pub use self::port::{ClusterError, ControlError, CustodyError, IssueError};
+pub use self::unauthenticated::Unauthenticated;
 use crate::limits::{
     CALLER_CALLS_MAX, CALLER_SCANS_MAX, CALLER_SEARCHES_MAX, CALLER_STREAMS_MAX,
     OVERDUE_WRITES_MAX, OverLimit, QUEUE_TIME_MAX, WRITE_OVERDUE_AFTER,
@@ -602,170 +604,6 @@ const fn hint(state: KeyState) -> &'static str {
         KeyState::PendingImport => {
             "its material has expired, was deleted or was never imported; a key admin can import it"
         }
-    }
-}
-
-/// Why the caller could not be authenticated.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum Unauthenticated {
-    /// No certificate was shown.
-    #[error(
-        "the connection has no client certificate; connect with a certificate issued by the \
-         cluster's caller CA (IssueCallerCertificate, `twinkeep access issue-certificate`), or \
-         send a bearer token"
-    )]
-    NoCertificate,
-    /// The certificate is a node's.
-    #[error("the certificate is a node certificate; callers need a certificate from the caller CA")]
-    NotACaller,
-    /// The certificate is of another cluster.
-    #[error("the certificate belongs to another cluster")]
-    OtherCluster,
-    /// The certificate is not valid now.
-    #[error("the certificate is not valid now; renew it, and check the clock on both sides")]
-    NotValidNow,
-    /// A signed request was not accepted, for this reason.
-    #[error("{0}")]
-    Signature(&'static str),
-    /// The bearer token has expired or is not valid yet.
-    #[error(
-        "the bearer token has expired or is not valid yet; get a new one, and check the clock on \
-         both sides"
-    )]
-    TokenExpired,
-    /// The certificate or token is revoked.
-    #[error("credential {0} is revoked")]
-    Revoked(twinkeep_core::credential::CredentialId),
-    /// The certificate's CA is no longer trusted.
-    #[error(
-        "the certificate's CA was retired; reconnect with a renewed certificate, or ask an admin \
-         for a new one (`twinkeep access issue-certificate`)"
-    )]
-    RetiredCa,
-    /// This node cannot verify the token. Another node may be able to.
-    #[error("{0}")]
-    Unverifiable(&'static str),
-}
-
-impl Unauthenticated {
-    /// One message for every cause, so that an unauthenticated caller learns nothing about an id.
-    pub const ACCESS_KEY: &str =
-        "the AccessKey is unknown or revoked, or the signature does not match its secret";
-}
-
-/// Why a field of a request is invalid.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum Invalid {
-    /// The field is needed and empty.
-    #[error("{field} is missing; {hint}")]
-    Missing {
-        /// The field.
-        field: &'static str,
-        /// The value to provide.
-        hint: &'static str,
-    },
-    /// The field is not written as it should be.
-    #[error("{field}: {problem}")]
-    Text {
-        /// The field.
-        field: &'static str,
-        /// The problem and the expected format.
-        problem: String,
-    },
-    /// The number names no value of the field's enum.
-    #[error("{field} has the value {number}, which this version does not support")]
-    UnknownValue {
-        /// The field.
-        field: &'static str,
-        /// The number on the wire.
-        number: i32,
-    },
-    /// The number is outside the field's range.
-    #[error("{field} is {number}; {range}")]
-    OutOfRange {
-        /// The field.
-        field: &'static str,
-        /// The number.
-        number: u64,
-        /// The allowed range.
-        range: &'static str,
-    },
-    /// Two fields do not go together.
-    #[error("{one} and {other} cannot be combined; {hint}")]
-    Both {
-        /// One field.
-        one: &'static str,
-        /// The other.
-        other: &'static str,
-        /// The remedy.
-        hint: &'static str,
-    },
-}
-
-impl From<HsmRefusal> for CallError {
-    fn from(refusal: HsmRefusal) -> Self {
-        Self::Refused(refusal.into())
-    }
-}
-
-impl From<LifecycleRefusal> for CallError {
-    fn from(refusal: LifecycleRefusal) -> Self {
-        Self::Refused(refusal.into())
-    }
-}
-
-impl From<InstanceRefusal> for CallError {
-    fn from(refusal: InstanceRefusal) -> Self {
-        Self::Refused(refusal.into())
-    }
-}
-
-impl From<ExternalRefusal> for CallError {
-    fn from(refusal: ExternalRefusal) -> Self {
-        Self::Refused(refusal.into())
-    }
-}
-
-impl From<RotationRefusal> for CallError {
-    fn from(refusal: RotationRefusal) -> Self {
-        Self::Refused(refusal.into())
-    }
-}
-
-impl From<SecretRefusal> for CallError {
-    fn from(refusal: SecretRefusal) -> Self {
-        Self::Refused(refusal.into())
-    }
-}
-
-impl From<twinkeep_xks::InvalidSetting> for CallError {
-    fn from(invalid: twinkeep_xks::InvalidSetting) -> Self {
-        Invalid::Text { field: invalid.field, problem: invalid.problem.to_owned() }.into()
-    }
-}
-
-impl From<ControlError> for CallError {
-    fn from(error: ControlError) -> Self {
-        match error {
-            // The gate then checks the caller again, and repeats the handler under the new keys.
-            ControlError::EpochChanged => Self::ConcurrentChange,
-            error => Self::Control(error),
-        }
-    }
-}
-
-impl From<ClusterError> for CallError {
-    fn from(error: ClusterError) -> Self {
-        match error {
-            ClusterError::Control(ControlError::EpochChanged) => Self::ConcurrentChange,
-            error => Self::Cluster(error),
-        }
-    }
-}
-
-impl From<Outage> for CallError {
-    fn from(outage: Outage) -> Self {
-        Self::Audit(outage.into())
     }
 }
 
