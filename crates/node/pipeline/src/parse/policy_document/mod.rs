@@ -1,15 +1,15 @@
-//! Policies in JSON, in the style of Alibaba Cloud RAM and AWS IAM, and the ready-made ones.
+//! Policies in JSON, in the style of Alibaba Cloud RAM and AWS IAM.
 //!
 //! Parsing is strict. An element that is unknown, repeated or empty is an error, because ignoring
 //! it could widen access.
 
-use std::fmt;
-use std::marker::PhantomData;
+mod json;
+mod render;
+mod templates;
+
 use std::net::IpAddr;
 
 use serde::Deserialize;
-use serde::de::{self, Deserializer, MapAccess, SeqAccess, Visitor};
-use serde_json::{Map, Value, json};
 use twinkeep_core::access::Permission;
 use twinkeep_core::id::InstanceId;
 use twinkeep_core::mount::{MountEngine, MountPath};
@@ -22,6 +22,10 @@ use twinkeep_core::policy::{
 use twinkeep_core::tag::TagKey;
 use twinkeep_files::input::decode_str;
 use twinkeep_files::text::plain;
+
+pub(super) use self::json::{List, Pairs};
+pub use self::render::{render, render_statement};
+pub use self::templates::{TEMPLATES, template};
 
 /// Most bytes of a document.
 pub const BYTES_MAX: usize = 32 << 10;
@@ -42,68 +46,11 @@ const DESTINATION: &str = "kms:DestinationInstance";
 /// Starts the operator `Vault:ENGINE:MOUNT`, whose keys are paths and whose values are
 /// capabilities.
 const VAULT: &str = "Vault:";
-/// The template whose resources must be transit keys.
-const TRANSIT_ADMIN: &str = "transit-admin";
 /// With only its version changed, an IAM policy would allow more than it does in AWS.
 const IAM_POLICY: &str = "Version: this is an AWS IAM policy, which must be translated. Actions \
                           here are Twinkeep's RPCs, so `kms:*` and `kms:Get*` also read secrets, \
                           and a Deny can cover less than in AWS. Name each RPC, use the Resource \
                           `key/*` instead of `*`, and then set Version to \"1\"";
-
-/// The ready-made policies and their actions.
-pub const TEMPLATES: [(&str, &[Permission]); 9] = {
-    use Permission as P;
-    [
-        (
-            "encrypt-only",
-            &[
-                P::Encrypt,
-                P::GenerateDataKey,
-                P::GenerateDataKeyWithoutPlaintext,
-                P::GetPublicKey,
-                P::DescribeKey,
-            ],
-        ),
-        ("decrypt-only", &[P::Decrypt, P::DescribeKey]),
-        ("sign-only", &[P::Sign, P::GenerateMac, P::GetPublicKey, P::DescribeKey]),
-        ("verify-only", &[P::Verify, P::VerifyMac, P::GetPublicKey, P::DescribeKey]),
-        ("rewrap-only", &[P::Rewrap]),
-        (
-            TRANSIT_ADMIN,
-            &[
-                P::CreateKey,
-                P::CreateAlias,
-                P::DescribeKey,
-                P::GetPublicKey,
-                P::ListAliases,
-                P::RotateKey,
-                P::UpdateRotationPolicy,
-                P::SetMinKeyVersions,
-                P::SetDeletionProtection,
-                P::ScheduleKeyDeletion,
-                P::DeleteAlias,
-            ],
-        ),
-        ("secret-writer", &[P::CreateSecret, P::PutSecretValue]),
-        ("secret-reader", &[P::GetSecretValue, P::DescribeSecret, P::ListSecrets]),
-        (
-            "secret-admin",
-            &[
-                P::CreateSecret,
-                P::PutSecretValue,
-                P::GetSecretValue,
-                P::DescribeSecret,
-                P::ListSecrets,
-                P::UpdateSecret,
-                P::UpdateSecretVersionStage,
-                P::DeleteSecret,
-                P::RestoreSecret,
-                P::RotateSecret,
-                P::UpdateSecretRotationPolicy,
-            ],
-        ),
-    ]
-};
 
 /// The kind of resource that a policy is attached to, which limits its content.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -146,68 +93,6 @@ struct Written {
     condition: Pairs<Pairs<List>>,
 }
 
-/// One string, or a list that is not empty.
-#[derive(Default)]
-pub(super) struct List(pub(super) Vec<String>);
-
-impl<'de> Deserialize<'de> for List {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        struct Strings;
-        impl<'de> Visitor<'de> for Strings {
-            type Value = List;
-
-            fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-                f.write_str("a string or a list of strings")
-            }
-
-            fn visit_str<E>(self, text: &str) -> Result<List, E> {
-                Ok(List(vec![text.to_owned()]))
-            }
-
-            fn visit_seq<A: SeqAccess<'de>>(self, items: A) -> Result<List, A::Error> {
-                let items = Vec::deserialize(de::value::SeqAccessDeserializer::new(items))?;
-                if items.is_empty() {
-                    Err(de::Error::custom("the list is empty"))
-                } else {
-                    Ok(List(items))
-                }
-            }
-        }
-        deserializer.deserialize_any(Strings)
-    }
-}
-
-/// An object in which no name occurs twice.
-#[derive(Default)]
-pub(super) struct Pairs<V>(pub(super) Vec<(String, V)>);
-
-impl<'de, V: Deserialize<'de>> Deserialize<'de> for Pairs<V> {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        struct Members<V>(PhantomData<V>);
-        impl<'de, V: Deserialize<'de>> Visitor<'de> for Members<V> {
-            type Value = Pairs<V>;
-
-            fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-                f.write_str("an object")
-            }
-
-            fn visit_map<A: MapAccess<'de>>(self, mut members: A) -> Result<Pairs<V>, A::Error> {
-                let mut pairs: Vec<(String, V)> = Vec::new();
-                while let Some((name, value)) = members.next_entry::<String, V>()? {
-                    if pairs.iter().any(|(known, _)| *known == name) {
-                        return Err(de::Error::custom(format!(
-                            "`{name}` occurs twice; combine the two"
-                        )));
-                    }
-                    pairs.push((name, value));
-                }
-                Ok(Pairs(pairs))
-            }
-        }
-        deserializer.deserialize_map(Members(PhantomData))
-    }
-}
-
 /// Parses a document.
 ///
 /// # Errors
@@ -232,50 +117,6 @@ pub fn parse(text: &str, kind: Kind) -> Result<Policy, String> {
         }
     };
     read().map_err(printable)
-}
-
-/// Expands a ready-made policy.
-///
-/// # Errors
-/// As [`parse`].
-pub fn template(
-    name: &str,
-    resources: &[String],
-    principals: &[String],
-    kind: Kind,
-) -> Result<Policy, String> {
-    let names = || TEMPLATES.map(|(name, _)| name).join(", ");
-    let (name, actions) = TEMPLATES
-        .iter()
-        .find(|(known, _)| known.eq_ignore_ascii_case(name))
-        .ok_or_else(|| format!("choose one of {}", names()))?;
-    let is_transit = |text: &String| {
-        matches!(text.parse(), Ok(ResourcePattern { kind: ResourceKind::Transit(_), .. }))
-    };
-    let all = match (*name, kind) {
-        (TRANSIT_ADMIN, Kind::Caller(_)) if resources.iter().all(is_transit) => "transit/*",
-        (TRANSIT_ADMIN, _) => {
-            return Err(format!(
-                "attach {name} to a caller, with resources of the form `transit/PATTERN`"
-            ));
-        }
-        _ => "*",
-    };
-    let statement = Written {
-        sid: (*name).to_owned(),
-        effect: Effect::Allow.to_string(),
-        principal: List(principals.to_vec()),
-        action: List(
-            actions.iter().map(|permission| format!("kms:{}", permission.action())).collect(),
-        ),
-        resource: List(if resources.is_empty() {
-            vec![all.to_owned()]
-        } else {
-            resources.to_vec()
-        }),
-        ..Written::default()
-    };
-    policy(vec![statement], kind).map_err(printable)
 }
 
 /// Shortens a message about a document, and removes its control characters.
@@ -572,92 +413,4 @@ pub fn range(text: &str) -> Result<Cidr, String> {
         Ok(address) => ipnet::IpNet::from(address.to_canonical()).to_string().parse(),
         Err(_) => text.parse(),
     }
-}
-
-/// Writes a policy in its canonical form, which [`parse`] reads back.
-#[must_use]
-pub fn render(policy: &Policy) -> String {
-    json!({
-        "Version": "1",
-        "Statement": policy.statements().iter().map(render_statement).collect::<Vec<_>>(),
-    })
-    .to_string()
-}
-
-/// Writes one statement.
-pub fn render_statement(statement: &Statement) -> Value {
-    let mut conditions = Map::new();
-    for Condition { test, negated } in &statement.conditions {
-        let not = if *negated { "Not" } else { "" };
-        let of = |key: String, values: &Values| {
-            let (operator, values) = render_values(values, *negated, key == CONTEXT_KEYS);
-            (operator, key, values)
-        };
-        let (operator, key, values) = match test {
-            Test::Tag(name, values) => of(format!("{TAG}{name}"), values),
-            Test::Context(name, values) => of(format!("{CONTEXT}{name}"), values),
-            Test::ContextKeys(values) => of(CONTEXT_KEYS.to_owned(), values),
-            Test::Caller(names) => of("caller".to_owned(), &Values::Like(names.clone())),
-            Test::Principal(arns) | Test::PrincipalArn(arns) => {
-                let key = if matches!(test, Test::Principal(_)) { "principal" } else { "arn" };
-                let resources = arns.iter().map(|arn| arn.resource.clone()).collect();
-                of(key.to_owned(), &Values::Like(resources))
-            }
-            Test::Account(accounts) => of("account".to_owned(), &Values::Like(accounts.clone())),
-            Test::Destination(ids) => of(
-                DESTINATION.to_owned(),
-                &Values::Equals(ids.iter().map(ToString::to_string).collect()),
-            ),
-            Test::Vault(acl) => {
-                let rules = acl.written_rules().collect();
-                conditions.insert(format!("{VAULT}{}:{}", acl.engine, acl.mount), rules);
-                continue;
-            }
-            Test::Source(ranges) => (
-                format!("{not}IpAddress"),
-                SOURCE.to_owned(),
-                ranges.iter().map(Cidr::to_string).collect(),
-            ),
-        };
-        conditions.entry(operator).or_insert_with(|| json!({}))[key] = values;
-    }
-    let members: [(&str, Option<Value>); 6] = [
-        ("Sid", (!statement.sid.is_empty()).then(|| json!(statement.sid))),
-        ("Effect", Some(json!(statement.effect.as_str()))),
-        (
-            "Principal",
-            (!statement.principals.is_empty())
-                .then(|| statement.principals.iter().map(Glob::as_str).collect()),
-        ),
-        (
-            "Action",
-            Some(
-                statement.actions.iter().map(|action| format!("kms:{}", action.as_str())).collect(),
-            ),
-        ),
-        ("Resource", Some(statement.resources.iter().map(ResourcePattern::to_string).collect())),
-        ("Condition", (!conditions.is_empty()).then_some(Value::Object(conditions))),
-    ];
-    members.into_iter().filter_map(|(name, value)| Some((name, value?))).collect()
-}
-
-/// Returns the operator and the values of a comparison. Null, IfExists and the operators on sets
-/// come only from AWS key policies.
-fn render_values(values: &Values, negated: bool, is_set: bool) -> (String, Value) {
-    let (comparison, list) = match values {
-        Values::Any => return ("Null".to_owned(), json!([negated.to_string()])),
-        Values::Equals(texts) | Values::OtherThan(texts) => ("Equals", json!(texts)),
-        Values::Like(globs) | Values::Unlike(globs) => {
-            ("Like", globs.iter().map(Glob::as_str).collect())
-        }
-    };
-    let is_complement = matches!(values, Values::OtherThan(_) | Values::Unlike(_));
-    let not = if negated == is_complement { "" } else { "Not" };
-    let operator = match (is_set, is_complement, negated) {
-        (false, false, _) => format!("String{not}{comparison}"),
-        (false, true, true) => format!("String{comparison}IfExists"),
-        (_, _, true) => format!("ForAllValues:String{not}{comparison}"),
-        (_, _, false) => format!("ForAnyValue:String{not}{comparison}"),
-    };
-    (operator, list)
 }
