@@ -1,27 +1,27 @@
-//! The layout of a development cluster: its directory, node addresses and configuration files.
+//! The layout of a development cluster: its directory and its nodes' addresses.
 //!
 //! Zone a's vSwitch is 127.0.1.0/24, zone b's is 127.0.2.0/24, and the witness is in 127.0.3.0/24.
 //! Free ports are chosen when the cluster is created and saved in `layout.toml`, so that several
 //! clusters can run on one machine. Tests and benchmarks may instead give each zone a network
 //! namespace, which lets them cut the network. The vSwitches are then 10.66.1.0/24 and so on.
 
+mod config;
+mod ports;
+mod settings;
 mod topology;
 
 use std::ffi::OsString;
-use std::net::{SocketAddr, TcpListener};
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Context, bail};
 use serde::{Deserialize, Serialize};
-use twinkeep_cli_base::system::backup::keep_copy;
-use twinkeep_cli_base::ui::duration;
-use twinkeep_cli_base::ui::output::replace;
-use twinkeep_core::arn::{DEFAULT_REGION, Region};
-use twinkeep_core::timing::TimingProfile;
+use twinkeep_core::arn::DEFAULT_REGION;
 use twinkeep_files::text::from_toml;
 
-use self::topology::Topology;
+pub(crate) use self::ports::ReservedPorts;
+pub(crate) use self::settings::{Backend, Settings};
 
 /// The file that holds the id of the key in the external instance.
 pub(crate) const EXTERNAL_KEY_FILE: &str = "external-key";
@@ -31,14 +31,8 @@ pub(crate) const SYNC_DELAY_PROGRAM: &str = "twinkeep-sync-delay";
 pub(crate) const SYNC_DELAY_FILE: &str = "sync-delay";
 /// The control socket of the cluster's console.
 pub const CONSOLE_SOCKET: &str = "console.sock";
-/// The ports that a cluster takes when they are free on all its addresses.
-const PORTS: [u16; 5] = [7100, 7101, 7102, 7103, 7104];
 /// The nodes' metrics, for deploy/observability/prometheus.yml.
 const TARGETS: &str = "prometheus-targets.json";
-/// How often other ports are tried.
-const PORT_TRIES: usize = 100;
-/// The address on which a new cluster reserves its ports until its nodes listen. No node uses it.
-const RESERVATION_ADDRESS: [u8; 4] = [127, 0, 4, 1];
 
 /// A development cluster's folder and nodes.
 #[derive(Debug, Clone)]
@@ -49,153 +43,6 @@ pub struct Layout {
     /// Removed members. Their names, directories and addresses are not reused.
     removed: Vec<DevNode>,
 }
-
-/// The settings of a new cluster, which are saved with it.
-#[derive(Debug, Clone, clap::Args, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-pub(crate) struct Settings {
-    /// Topology of a new cluster: voters in zone a, voters in zone b, and 1 for a witness at a
-    /// third site, such as 2+2+1, 1+1+1 or 3+3+1. Two unequal numbers, such as 2+1, create a
-    /// two-site cluster: losing the zone with more voters then stops writes until an operator
-    /// recovers the cluster. 1 and 3 create a cluster in one zone. Default: 2+2+1.
-    #[arg(long)]
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    topology: Option<Topology>,
-    /// Key backend of the first instance. `hsm` prepares SoftHSM and adds a hardware instance if
-    /// the cluster has none. `external` adds an external instance, with the cluster's own XKS proxy
-    /// as its key manager.
-    #[arg(long, value_enum, default_value_t)]
-    #[serde(skip)]
-    pub(crate) backend: Backend,
-    /// Log entries between snapshots. New clusters only.
-    #[arg(long, default_value_t = Settings::default().snapshot_every)]
-    snapshot_every: u64,
-    /// Node log filter, as in `log.filter`. New clusters only.
-    #[arg(long)]
-    log_filter: Option<String>,
-    /// Trace collector, as in `tracing.otlp-endpoint`; every call is traced. New clusters only.
-    #[arg(long)]
-    otlp_endpoint: Option<String>,
-    /// Freshness lease, as in `init`. New clusters only.
-    #[arg(long = "freshness-lease", value_name = "DURATION")]
-    #[arg(default_value = "5s", value_parser = duration::millis(0..=u32::MAX))]
-    #[serde(default)]
-    freshness_lease_ms: u32,
-    /// Timing profile, as in `init`. New clusters only.
-    #[arg(long, value_parser = TimingProfile::ALL.map(TimingProfile::name))]
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    timing_profile: Option<String>,
-    /// Lifetime of the CAs, as in `init`. New clusters only.
-    #[arg(long = "ca-ttl", value_name = "DURATION")]
-    #[arg(value_parser = twinkeep_cli_base::service::init::ca_lifetime_days)]
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    ca_lifetime_days: Option<u32>,
-    /// The AWS region of the first instance. Default: us-east-1. New clusters only.
-    #[arg(long, value_name = "REGION")]
-    #[arg(value_parser = |text: &str| text.parse::<Region>().map(|region| region.to_string()))]
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    aws_region: Option<String>,
-    /// A host name for the nodes' certificates besides `localhost`, such as a container's name.
-    /// Can be repeated. New clusters only.
-    #[arg(long = "dns-name", value_name = "NAME", value_parser = dns_name)]
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    dns_names: Vec<String>,
-    /// Cluster version, as in `init`. New clusters only.
-    #[arg(long, hide = true, default_value_t = 0)]
-    #[serde(default)]
-    cluster_version: u32,
-    /// How long a preferred zone must be stable before leadership moves back, as in
-    /// `leadership.fail-back-after`. New clusters only.
-    #[arg(long = "fail-back-after", value_name = "DURATION")]
-    #[arg(default_value = "30s", value_parser = duration::millis(0..=u32::MAX))]
-    #[serde(default = "fail_back_after_ms")]
-    fail_back_after_ms: u32,
-    /// Name prefix of the nodes' network namespaces: `n` for `n-a`, `n-b` and `n-w`, with the
-    /// subnets 10.66.1.0/24, 10.66.2.0/24 and 10.66.3.0/24. The namespaces must exist and be
-    /// reachable from this process. New clusters only.
-    #[arg(long, hide = true, value_name = "BEGINNING")]
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    namespaces: Option<String>,
-    /// Run the nodes under `twinkeep-sync-delay`, so that a test can delay their disk syncs. New
-    /// clusters only.
-    #[arg(long, hide = true)]
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    sync_delay: bool,
-}
-
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, clap::ValueEnum)]
-pub(crate) enum Backend {
-    #[default]
-    Software,
-    Hsm,
-    External,
-}
-
-fn dns_name(text: &str) -> Result<String, &'static str> {
-    let is_label = |label: &str| {
-        (1..=63).contains(&label.len())
-            && label.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-')
-            && label.trim_matches('-') == label
-    };
-    let is_address = text.bytes().all(|byte| byte.is_ascii_digit() || byte == b'.');
-    (text.len() <= 253 && text.split('.').all(is_label) && !is_address)
-        .then(|| text.to_ascii_lowercase())
-        .ok_or("give a host name of letters, digits, `-` and `.`, not an address")
-}
-
-fn fail_back_after_ms() -> u32 {
-    Settings::default().fail_back_after_ms
-}
-
-impl Default for Settings {
-    fn default() -> Self {
-        Self {
-            topology: None,
-            backend: Backend::default(),
-            snapshot_every: 20_000,
-            log_filter: None,
-            otlp_endpoint: None,
-            freshness_lease_ms: 5_000,
-            timing_profile: None,
-            ca_lifetime_days: None,
-            aws_region: None,
-            dns_names: Vec::new(),
-            cluster_version: 0,
-            fail_back_after_ms: 30_000,
-            namespaces: None,
-            sync_delay: false,
-        }
-    }
-}
-
-impl Settings {
-    fn topology(&self) -> Topology {
-        self.topology.unwrap_or_default()
-    }
-
-    /// Returns the address of a host in one of the three vSwitches.
-    fn address(&self, net: u8, host: u8) -> [u8; 4] {
-        match self.namespaces {
-            Some(_) => [10, 66, net, host],
-            None => [127, 0, net, host],
-        }
-    }
-
-    /// Chooses the five ports of every node.
-    fn ports(&self) -> anyhow::Result<([u16; 5], ReservedPorts)> {
-        match self.namespaces {
-            // Nobody else is there.
-            Some(_) => Ok((PORTS, ReservedPorts(Vec::new()))),
-            None => free_ports(),
-        }
-    }
-}
-
-/// Ports that no other cluster is given as long as this is kept.
-#[derive(Debug)]
-pub(crate) struct ReservedPorts(
-    #[expect(dead_code, reason = "they are held by being open")] Vec<TcpListener>,
-);
 
 /// One process.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -479,24 +326,6 @@ impl Layout {
         self.path(&node.name)
     }
 
-    /// Writes the configuration of a node, and keeps a copy of one that was edited.
-    pub(crate) fn write_config(&self, node: &DevNode) -> anyhow::Result<()> {
-        let folder = self.folder(node);
-        std::fs::create_dir_all(&folder)?;
-        std::fs::create_dir_all(self.path("buckets"))?;
-        let (path, text) = (folder.join("twinkeepd.toml"), self.config(node));
-        let old = std::fs::read(&path).unwrap_or_default();
-        if old == text.as_bytes() {
-            return Ok(());
-        }
-        // The generated text only gains lines during a cluster's life.
-        if String::from_utf8_lossy(&old).lines().any(|old| !text.lines().any(|new| new == old)) {
-            keep_copy(&path)?;
-        }
-        // Atomically, because a node that is starting may be reading it.
-        replace(&path, text.as_bytes(), 0o644).context("cannot write a configuration")
-    }
-
     /// Tells whether the first instance and the first key are in SoftHSM.
     pub(crate) fn has_hsm(&self) -> bool {
         self.path("hsm/ready").exists()
@@ -517,72 +346,6 @@ impl Layout {
     pub(crate) fn add_backend(&mut self, backend: Backend) {
         self.settings.backend = backend;
     }
-
-    fn config(&self, node: &DevNode) -> String {
-        let folder = std::path::absolute(self.folder(node)).unwrap_or_else(|_| self.folder(node));
-        let quoted = |path: PathBuf| toml::Value::String(path.display().to_string()).to_string();
-        let role = if node.witness { "witness" } else { "data" };
-        let zone = &node.zone;
-        let [first, second, third, _] = match node.client_address.ip() {
-            std::net::IpAddr::V4(ip) => ip.octets(),
-            std::net::IpAddr::V6(_) => [0; 4],
-        };
-        // Known once the cluster is initialized.
-        let cluster = std::fs::read_to_string(self.path("cluster-id"))
-            .map_or_else(|_| String::new(), |id| format!("cluster-id = \"{id}\"\n"));
-        let names = self.dns_names().iter().map(|name| format!(", \"{name}\""));
-        let names = names.collect::<Vec<_>>().concat();
-        let mut text = format!(
-            "[node]\ndata-dir = {data}\nrole = \"{role}\"\nzone = \"{zone}\"\nvpc = \
-             \"vpc-dev\"\nvswitch = \"vsw-{zone}\"\ncidr = \
-             \"{first}.{second}.{third}.0/24\"\nclient-address = \"{client}\"\npeer-address = \
-             \"{peer}\"\n{cluster}\n[join]\npass-file = {pass}\n\n[api]\ndns-names = \
-             [\"localhost\"{names}]\nreflection = true\n\n[audit]\nreserve-mib = \
-             8\n\n[snapshot]\nevery-entries = {every}\nkept-entries = \
-             {kept}\n\n[leadership]\nfail-back-after = \"{fail_back}ms\"\n",
-            fail_back = self.settings.fail_back_after_ms,
-            every = self.settings.snapshot_every,
-            kept = self.settings.snapshot_every / 2,
-            data = quoted(folder.join("data")),
-            client = node.client_address,
-            peer = node.peer_address,
-            pass = quoted(folder.join("pass.toml")),
-        );
-        text += &format!("\n[metrics]\naddress = \"{}\"\n", node.metrics_address);
-        if let Some(address) = node.https_address.filter(|_| !node.witness) {
-            text += &format!("\n[https]\naddress = \"{address}\"\n");
-        }
-        if let Some(address) = node.dns_address.filter(|_| !node.witness) {
-            text += &format!("\n[dns]\naddress = \"{address}\"\n");
-        }
-        if let Some(filter) = &self.settings.log_filter {
-            text += &format!("\n[log]\nfilter = {}\n", toml::Value::String(filter.clone()));
-        }
-        if let Some(endpoint) = &self.settings.otlp_endpoint {
-            let endpoint = toml::Value::String(endpoint.clone());
-            text += &format!("\n[tracing]\notlp-endpoint = {endpoint}\nsample-ratio = 1.0\n");
-        }
-        if !node.witness {
-            let hsm = std::path::absolute(self.path("hsm")).unwrap_or_default();
-            let (password, hsm) = (quoted(hsm.join("password")), quoted(hsm));
-            text += &format!("\n[hsm]\nendpoints-dir = {hsm}\n");
-            if self.settings.backend == Backend::Hsm || self.has_hsm() {
-                text +=
-                    &format!("seal-endpoint = \"hsm-{zone}\"\nseal-password-file = {password}\n");
-            }
-            let file = std::path::absolute(self.path("passphrase")).unwrap_or_default();
-            let buckets = quoted(std::path::absolute(self.path("buckets")).unwrap_or_default());
-            text += &format!("\n[outbound]\ndirectories = [{buckets}]\n");
-            if let Some(https) = node
-                .https_address
-                .filter(|_| self.settings.backend == Backend::External || self.has_external())
-            {
-                text += &format!("allow = [\"{}:{}\"]\n", self.vpc_cidr(), https.port());
-            }
-            text += &format!("\n[unseal]\npassphrase-file = {}\n", quoted(file));
-        }
-        text
-    }
 }
 
 fn node(name: &str, zone: &str, ip: [u8; 4], ports: [u16; 5]) -> DevNode {
@@ -596,43 +359,6 @@ fn node(name: &str, zone: &str, ip: [u8; 4], ports: [u16; 5]) -> DevNode {
         https_address: Some(SocketAddr::from((ip, ports[3]))),
         dns_address: Some(SocketAddr::from((ip, ports[4]))),
     }
-}
-
-/// Finds five ports that are free on every address of the three ranges that nodes will use.
-fn free_ports() -> anyhow::Result<([u16; 5], ReservedPorts)> {
-    if let Some(held) = hold(PORTS) {
-        return Ok((PORTS, held));
-    }
-    for _ in 0..PORT_TRIES {
-        let port = TcpListener::bind("127.0.1.1:0")?.local_addr()?.port();
-        let Some(last) = port.checked_add(4) else { continue };
-        let ports = [port, port + 1, port + 2, port + 3, last];
-        if let Some(held) = hold(ports) {
-            return Ok((ports, held));
-        }
-    }
-    bail!(
-        "no five consecutive ports are free on 127.0.1.1 to 127.0.4.1; stop the processes that \
-         listen there"
-    )
-}
-
-/// Holds five ports, if they are free.
-///
-/// Nodes start listening one by one, seconds after their ports were chosen. The ports are reserved
-/// before the node addresses are probed, because a probe binds an address briefly and could make
-/// another new cluster's node fail to bind.
-fn hold(ports: [u16; 5]) -> Option<ReservedPorts> {
-    let bind = |ip: [u8; 4], port| TcpListener::bind(SocketAddr::from((ip, port))).ok();
-    let held =
-        ports.into_iter().map(|port| bind(RESERVATION_ADDRESS, port)).collect::<Option<_>>()?;
-    let free = |port| {
-        let mut nets = 1..=3;
-        nets.all(|net| (1..=4).all(|host| bind([127, 0, net, host], port).is_some()))
-    };
-    let is_udp_free =
-        std::net::UdpSocket::bind(SocketAddr::from((RESERVATION_ADDRESS, ports[4]))).is_ok();
-    (is_udp_free && ports.into_iter().all(free)).then_some(ReservedPorts(held))
 }
 
 #[cfg(test)]
