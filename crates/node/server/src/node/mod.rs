@@ -13,6 +13,7 @@ pub(crate) mod assembly;
 mod auto_unseal;
 pub(crate) mod caller_threads;
 mod damage;
+mod data_node;
 mod deleted_files;
 mod early_clock;
 mod endpoint;
