@@ -3,8 +3,9 @@
 //! Every call passes the gate of [`twinkeep_pipeline`] before and after its handler.
 
 mod handlers;
+pub mod maintenance;
 
 pub use handlers::{
     ClientKeyError, Crypto, Directory, EncodedRpc, EncodedStreamRpc, Home, ListKind, Namespace,
-    NamespaceError, Operations, PolicyDraft, Rpc, XksStatus, maintenance,
+    NamespaceError, Operations, PolicyDraft, Rpc, XksStatus,
 };

@@ -31,7 +31,8 @@ use twinkeep_state::command::Command;
 use super::convert::durability;
 use super::crypto::Crypto;
 use super::removal;
-use super::secrets::RotationTarget;
+use crate::maintenance::RotationTarget;
+use crate::maintenance::secrets::connections::load;
 
 const CA_BYTES_MAX: usize = 16 << 10;
 const NOT_ASSIGNED: &str = "address: only a cluster admin can change a connection's address, or \
@@ -271,16 +272,6 @@ impl Put {
         admin.also_require(Permission::GetSecretValue)?;
         Ok(Some(admin))
     }
-}
-
-/// Reads a connection that must exist.
-pub fn load(
-    view: &dyn Read,
-    instance: InstanceId,
-    name: &ConnectionName,
-) -> Result<DatabaseConnection, CallError> {
-    DatabaseConnection::load(view, &(instance, name.clone()))?
-        .ok_or_else(|| RotationRefusal::NoConnection(name.clone()).into())
 }
 
 fn authorize(call: &AdmittedCall, instance: &str) -> Result<InstanceId, CallError> {

@@ -20,7 +20,7 @@ use super::{AccessPoints, find, pkcs12};
 use crate::handlers::Directory;
 use crate::handlers::convert::durability;
 use crate::handlers::credentials::holder_defaults;
-use crate::handlers::material::{new_template, random_id};
+use crate::maintenance::material::{new_template, random_id};
 
 /// Five years.
 const LIFETIME_DEFAULT_MS: u64 = 1826 * DAY_MS;

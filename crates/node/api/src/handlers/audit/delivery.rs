@@ -19,8 +19,9 @@ use twinkeep_pipeline::{AdmittedCall, Handle, operation as op};
 use twinkeep_proto::v1;
 
 use super::{AuditLog, instance_id};
-use crate::handlers::bucket::{self, Requested, TEST_MAX};
+use crate::handlers::bucket::{Requested, TEST_MAX};
 use crate::handlers::convert::durability;
+use crate::maintenance::stored_bucket;
 
 /// Most key changes whose signatures fit into a response.
 const SIGNED_KEY_CHANGES_MAX: usize = 64;
@@ -175,7 +176,7 @@ impl AuditLog {
                 (other.scope == scope, other.disabled.is_none(), other.enabled_ms)
             });
             let (view, custody) = (self.changes.control().view(), self.changes.custody());
-            used.map(|used| bucket::stored(&*view, custody, used.id, &used.bucket)).transpose()
+            used.map(|used| stored_bucket(&*view, custody, used.id, &used.bucket)).transpose()
         })
     }
 }

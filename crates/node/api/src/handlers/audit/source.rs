@@ -17,7 +17,7 @@ use twinkeep_pipeline::state::records::Stamped;
 use twinkeep_state::apply;
 use twinkeep_state::command::Proposal;
 
-use crate::handlers::bucket;
+use crate::maintenance::stored_bucket;
 
 const PROPOSAL_MAX: Duration = Duration::from_secs(5);
 /// The state is read at most this often on a node that applies changes all the time.
@@ -121,7 +121,7 @@ impl Cluster for Source {
         // in the same bucket.
         let enabled = Destination::enabled(&*view, own.scope).map_err(|error| error.to_string())?;
         let used = enabled.filter(|other| other.bucket.url == own.bucket.url).unwrap_or(own);
-        bucket::stored(&*view, &*self.custody, used.id, &used.bucket)
+        stored_bucket(&*view, &*self.custody, used.id, &used.bucket)
             .map_err(|error| error.to_string())
     }
 

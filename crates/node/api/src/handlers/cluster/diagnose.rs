@@ -16,10 +16,10 @@ use twinkeep_pipeline::{AdmittedCall, Handle, operation as op};
 use twinkeep_proto::v1;
 
 use super::Cluster;
-use super::expiry::{expiry, find_admins};
 use crate::handlers::audit::described;
 use crate::handlers::hsm::describe_all;
-use crate::handlers::secrets::rotation_problems;
+use crate::maintenance::expiry::{expiry, find_admins};
+use crate::maintenance::secrets::problems::rotation_problems;
 
 const LISTED_CALLERS_MAX: usize = 20;
 
@@ -39,7 +39,8 @@ impl Handle<op::Diagnose> for Cluster {
             None => find_admins(control).await?,
         };
         let rotation_problems = rotation_problems(call, self.clock.unix_ms()).await?;
-        let expiring = Box::pin(super::expiring::current(&self.caches, &*self.clock)).await?;
+        let expiring =
+            Box::pin(crate::maintenance::expiring::current(&self.caches, &*self.clock)).await?;
         let (expiring_credentials, expiring_credentials_omitted) = expiring.listed();
         let expiry = expiry(&*control.view(), &admins, self.clock.unix_ms())?;
         let record = ClusterRecord::load(&*control.view(), &())?;
@@ -98,7 +99,7 @@ impl Handle<op::Diagnose> for Cluster {
             node_public_key: machine.public_key.into(),
             settings: settings(machine.settings, &self.outbound.list()),
             hsms: describe_all(&self.backends, &instances, machine.unix_ms),
-            instance_warnings: crate::handlers::instances::warnings(
+            instance_warnings: crate::maintenance::instances::warnings::warnings(
                 &self.caches,
                 &instances,
                 machine.unix_ms,

@@ -27,7 +27,7 @@ use twinkeep_proto::v1::{self, Exposure, ExposureKind as Kind};
 
 use super::Cluster;
 use super::exposed_secret::Cause;
-use crate::handlers::keys::is_exposed;
+use crate::maintenance::is_exposed;
 
 /// Most entries of a page.
 const ENTRIES_MAX: usize = 500;

@@ -5,8 +5,6 @@ mod cas;
 mod clock;
 mod deletions;
 mod diagnose;
-pub(super) mod expiring;
-pub(super) mod expiry;
 mod exposed_secret;
 mod exposure;
 mod members;
@@ -31,7 +29,7 @@ use twinkeep_pipeline::change::Changes;
 use twinkeep_pipeline::ports::{Backends, CallerIssuer, ClusterControl, Ports};
 use twinkeep_pipeline::state::Caches;
 
-use super::dependencies::Dependencies;
+use crate::maintenance::dependencies::Dependencies;
 
 /// `twinkeep.v1.ClusterService`.
 pub(crate) struct Cluster {

@@ -21,9 +21,9 @@ use twinkeep_pki::pem;
 use twinkeep_proto::v1;
 
 use super::Cluster;
-use super::expiry::root_created_ms;
 use super::members::{approval, node};
 use crate::handlers::convert;
+use crate::maintenance::expiry::root_created_ms;
 
 /// Most rotations that DescribeRoot returns.
 const ROTATIONS_MAX: usize = 64;

@@ -18,11 +18,12 @@ use twinkeep_pipeline::{AdmittedCall, Handle, operation as op};
 use twinkeep_proto::v1;
 
 use super::Cluster;
-use crate::handlers::backup_chain::has_snapshot;
-use crate::handlers::bucket::{self, Requested, TEST_MAX};
+use crate::handlers::bucket::{Requested, TEST_MAX};
 use crate::handlers::convert::durability;
-use crate::handlers::material::random_id;
 use crate::handlers::removal;
+use crate::maintenance::backup_chain::has_snapshot;
+use crate::maintenance::material::random_id;
+use crate::maintenance::stored_bucket;
 
 /// Longest time for which the earlier bucket delays a change of the schedule.
 const DEPARTURE_MAX: Duration = Duration::from_secs(6);
@@ -126,7 +127,7 @@ impl Cluster {
         let access = requested.access(|url| {
             let same = before.filter(|before| before.bucket.url == url);
             same.map(|same| {
-                bucket::stored(&*view, self.changes.custody(), same.credential, &same.bucket)
+                stored_bucket(&*view, self.changes.custody(), same.credential, &same.bucket)
             })
             .transpose()
         })?;

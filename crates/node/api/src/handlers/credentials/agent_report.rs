@@ -8,7 +8,7 @@ use twinkeep_pipeline::{AdmittedCall, Handle, Proof, operation as op};
 use twinkeep_proto::v1;
 
 use super::Credentials;
-use crate::handlers::cluster::expiring::expiring_entry;
+use crate::maintenance::expiring::expiring_entry;
 
 const CERTIFICATES_MAX: usize = 4;
 const NAME_BYTES_MAX: usize = 128;

@@ -16,7 +16,7 @@ use twinkeep_proto::v1;
 
 use super::{Credentials, holder_defaults};
 use crate::handlers::convert::durability;
-use crate::handlers::material::random_id;
+use crate::maintenance::material::random_id;
 
 impl Handle<op::CreateToken> for Credentials {
     async fn handle(

@@ -14,7 +14,7 @@ use twinkeep_proto::v1;
 use zeroize::Zeroizing;
 
 use super::{Crypto, Target};
-use crate::handlers::material::new_template;
+use crate::maintenance::material::new_template;
 
 impl Handle<op::GenerateDataKeyPair> for Crypto {
     async fn handle(

@@ -33,7 +33,7 @@ use twinkeep_pipeline::ports::{Backend, Backends, Ports};
 use twinkeep_pipeline::state::records::Cached;
 
 use self::version::Version;
-use super::objects::EncryptionCounter;
+use crate::maintenance::objects::EncryptionCounter;
 
 /// `twinkeep.v1.CryptoService`. Cheap to clone: each stream has one.
 #[derive(Clone)]

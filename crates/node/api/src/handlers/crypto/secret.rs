@@ -16,8 +16,8 @@ use twinkeep_pipeline::state::records::Cached;
 use zeroize::Zeroizing;
 
 use super::{Crypto, KeyRequest, Version};
-use crate::handlers::keys::is_exposed;
-use crate::handlers::material::random_id;
+use crate::maintenance::is_exposed;
+use crate::maintenance::material::random_id;
 
 impl Crypto {
     /// Encrypts a new value, and rechecks the key so that the caller can propose it.

@@ -13,7 +13,7 @@ use twinkeep_pipeline::ports::Freshness;
 use twinkeep_pipeline::state::records::Cached;
 
 use super::Crypto;
-use crate::handlers::objects::may_exist_elsewhere;
+use crate::maintenance::objects::may_exist_elsewhere;
 
 /// How long a call waits for its turn to wait for a version. A node learns that a version is
 /// durable about one round trip after it has applied it, and a burst of calls must not fail then.

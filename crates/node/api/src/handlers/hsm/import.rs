@@ -26,8 +26,8 @@ use super::Hardware;
 use crate::handlers::convert;
 use crate::handlers::instances::named_or_only;
 use crate::handlers::keys::{NewKey, Source, check_import_into, shown};
-use crate::handlers::material::random_id;
-use crate::handlers::objects::{ObjectFactory, WORK_MAX};
+use crate::maintenance::material::random_id;
+use crate::maintenance::objects::{ObjectFactory, WORK_MAX};
 
 const IMPORT_LIFETIME: Duration = Duration::from_secs(24 * 3600);
 

@@ -16,7 +16,6 @@ use twinkeep_pipeline::state::records::Cached;
 use twinkeep_pipeline::{AdmittedCall, Authorized};
 
 pub(crate) use self::describe::describe_all;
-pub use self::orphans::sweep_for_ever as sweep_orphans;
 use super::instances::named_or_only;
 use super::keys::Keys;
 

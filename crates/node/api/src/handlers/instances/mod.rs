@@ -7,7 +7,6 @@ mod health;
 mod list;
 mod terms;
 mod update;
-mod warnings;
 
 use std::sync::Arc;
 
@@ -30,10 +29,6 @@ use twinkeep_pipeline::{AdmittedCall, Handle, operation as op};
 use twinkeep_proto::v1;
 use twinkeep_state::command::{Command, CreateInstance};
 
-pub use self::health::exchange_reports;
-pub use self::terms::renewed;
-pub use self::warnings::show_metrics;
-pub(crate) use self::warnings::warnings;
 use crate::handlers::convert;
 use crate::handlers::hsm::Hardware;
 

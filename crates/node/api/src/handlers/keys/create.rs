@@ -1,6 +1,6 @@
 //! CreateKey. The node that authorized the call generates and seals the material, and sends only
 //! the signed command to the leader. Keys in an HSM take one more step
-//! ([`crate::handlers::objects`]).
+//! ([`crate::maintenance::objects`]).
 
 use twinkeep_core::clock::UnixMs;
 use twinkeep_core::external::{ExternalChange, ExternalKeyId, ExternalRefusal};
@@ -28,9 +28,9 @@ use twinkeep_state::command::{Command, CreateKey, KeySetup};
 use twinkeep_xks::XksBackend;
 
 use super::{Keys, setup, shown};
-use crate::handlers::material::{generate_software, new_template, seal_generated};
-use crate::handlers::objects::{ObjectFactory, Pending};
 use crate::handlers::{convert, instances};
+use crate::maintenance::material::{generate_software, new_template, seal_generated};
+use crate::maintenance::objects::{ObjectFactory, Pending};
 
 /// The validated settings of a new key, and the ids that were generated for it.
 pub(crate) struct NewKey {

@@ -13,7 +13,7 @@ use twinkeep_pipeline::parse::wire::Wire as _;
 use twinkeep_pipeline::state::records::Cached;
 
 use super::{Keys, NewKey, Source};
-use crate::handlers::objects::ObjectFactory;
+use crate::maintenance::objects::ObjectFactory;
 
 /// Returns the id of the default key that follows `generation` destroyed ones.
 fn id(instance: InstanceId, generation: u32) -> KeyId {

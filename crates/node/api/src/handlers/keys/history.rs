@@ -20,7 +20,7 @@ use twinkeep_state::command::{ImportedVersion, KeyHistory};
 use super::import::{Instance, not_unwrapped};
 use super::setup::invalid;
 use super::{Keys, NewKey, Source};
-use crate::handlers::material::{random_id, seal_generated};
+use crate::maintenance::material::{random_id, seal_generated};
 
 const VERSIONS: &str = "history.versions";
 /// Most wrapped bytes of all versions. With their records, they must fit into one command.

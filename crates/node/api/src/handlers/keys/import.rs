@@ -20,7 +20,7 @@ use twinkeep_proto::v1;
 use zeroize::Zeroizing;
 
 use super::{Keys, NewKey, Source, create};
-use crate::handlers::material::{new_template, seal_generated};
+use crate::maintenance::material::{new_template, seal_generated};
 
 pub(super) type Instance<'a> = Authorized<'a, Cached<InstanceRecord>>;
 

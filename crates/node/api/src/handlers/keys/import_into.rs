@@ -23,7 +23,7 @@ use twinkeep_state::command::Command;
 
 use super::import::Unwrapped;
 use super::{Keys, create};
-use crate::handlers::material::random_id;
+use crate::maintenance::material::random_id;
 
 type Key<'a> = Authorized<'a, Cached<KeyRecord>>;
 

@@ -17,9 +17,9 @@ use twinkeep_pipeline::propagation::{Extent, Propagation};
 use twinkeep_pipeline::{AdmittedCall, Handle, operation as op};
 use twinkeep_proto::v1;
 
-use super::rotate::check_rotatable;
 use super::{Keys, create, shown};
 use crate::handlers::convert::durability;
+use crate::maintenance::keys::rotation::check_rotatable;
 
 impl Keys {
     /// Applies an edit at the expected revision, or at the current one. Returns once this node has

@@ -5,7 +5,6 @@ mod certificate;
 mod change;
 mod create;
 mod default_key;
-mod exposed;
 mod history;
 mod import;
 mod import_into;
@@ -28,10 +27,7 @@ use twinkeep_pipeline::{AdmittedCall, Handle, operation as op};
 use twinkeep_proto::v1;
 
 pub(crate) use self::create::{NewKey, Source};
-pub use self::exposed::{is_exposed, rotate_exposed_secret_keys, rotate_if_exposed};
 pub(crate) use self::import_into::check_import_into;
-pub use self::rotate::prepare_rotation;
-pub use self::secrets::held_by_secrets;
 pub(crate) use self::secrets::secret_keys_due;
 use crate::handlers::convert;
 

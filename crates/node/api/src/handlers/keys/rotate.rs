@@ -1,34 +1,25 @@
 //! RotateKey.
 
-use std::time::Instant;
-
-use twinkeep_core::id::{KeyId, KeyVersionId, Revision};
-use twinkeep_core::key::KeyState;
+use twinkeep_core::id::{KeyId, Revision};
 use twinkeep_core::lifecycle::{Fingerprint, LifecycleRefusal};
 use twinkeep_core::outcome::Refusal;
 use twinkeep_core::record::{
-    InstanceKind, KeyRecord, KeyVersionRecord, Origin, Record as _, RecordKind, SealedRecord, Token,
+    InstanceKind, KeyRecord, KeyVersionRecord, Record as _, RecordKind, SealedRecord, Token,
 };
-use twinkeep_core::recovery::next_key_version;
 use twinkeep_core::root::RootState;
-use twinkeep_crypto::{Call, KeyTemplate};
 use twinkeep_pipeline::change::Done;
 use twinkeep_pipeline::error::CallError;
-use twinkeep_pipeline::limits::{DURABLE_WAIT_MAX, KEY_VERSIONS_MAX};
+use twinkeep_pipeline::limits::DURABLE_WAIT_MAX;
 use twinkeep_pipeline::parse::field;
-use twinkeep_pipeline::ports::Ports;
-use twinkeep_pipeline::state::open_keys::template;
 use twinkeep_pipeline::state::records::Records;
-use twinkeep_pipeline::{Actor, AdmittedCall, Handle, operation as op};
+use twinkeep_pipeline::{AdmittedCall, Handle, operation as op};
 use twinkeep_proto::v1;
 use twinkeep_state::command::Command;
 
 use super::{Keys, create, shown};
 use crate::handlers::convert;
-use crate::handlers::material::{generate_software, random_id, seal_generated};
-use crate::handlers::objects::{ObjectFactory, Pending, next_version};
-
-const EXTERNAL: &str = "only its external key manager can rotate its material";
+use crate::maintenance::keys::rotation::{check_rotatable, next_template, prepare_rotation};
+use crate::maintenance::rotate_if_exposed;
 
 impl Handle<op::RotateKey> for Keys {
     async fn handle(
@@ -73,6 +64,15 @@ impl Handle<op::RotateKey> for Keys {
 }
 
 impl Keys {
+    /// Rotates a key that the call found exposed, so that the call can run again.
+    pub(crate) async fn rotate_exposed(
+        &self,
+        call: &AdmittedCall,
+        key: KeyId,
+    ) -> Result<(), CallError> {
+        rotate_if_exposed(&self.ports, call.records(), key, call.deadline()).await
+    }
+
     /// Generates the next version and proposes it. Returns once this node has applied the outcome.
     async fn rotate(
         &self,
@@ -172,88 +172,4 @@ impl Keys {
             public_key: None,
         }))
     }
-}
-
-/// Generates a key's next version. Returns the command that adds it and, for a hardware key, its
-/// HSM object.
-pub async fn prepare_rotation(
-    ports: &Ports,
-    records: &Records,
-    key: &KeyRecord,
-    actor: Actor,
-    deadline: Instant,
-) -> Result<(Command, Option<Pending>), CallError> {
-    check_rotatable(key, &*records.primary(key)?)?;
-    let (next, instance) = (next_template(records, key)?, records.instance_of(key)?);
-    match instance.kind {
-        InstanceKind::Software => {
-            let transit = key.lifecycle.transit;
-            let generated = generate_software(ports, Call::until(deadline), &next, transit).await?;
-            let sealed = Box::new(seal_generated(ports, &instance, &next, generated.material)?);
-            Ok((
-                Command::RotateKey {
-                    key: key.id,
-                    version: next.version_id,
-                    sealed,
-                    expected: key.revision,
-                    public_key: generated.public_key.map(|key| key.as_der().to_vec()),
-                },
-                None,
-            ))
-        }
-        InstanceKind::External => Err(CallError::NotRotatable { key: key.id, why: EXTERNAL }),
-        InstanceKind::Hardware => {
-            let factory = ObjectFactory::new(ports, &instance, actor, deadline).await?;
-            let (change, pending) =
-                next_version(ports, factory, &instance, key, next, deadline).await?;
-            Ok((change.into(), Some(pending)))
-        }
-    }
-}
-
-/// Fails for the kinds of keys whose next version cannot be generated.
-pub(super) fn check_rotatable(
-    key: &KeyRecord,
-    primary: &KeyVersionRecord,
-) -> Result<(), CallError> {
-    let refused = |why| Err(CallError::NotRotatable { key: key.id, why });
-    if key.lifecycle.transit.is_some() {
-        return Ok(());
-    }
-    if !key.spec.makes_envelopes() {
-        return refused(
-            "only AES_256, AES_192 and AES_128 ciphertexts identify their key version, and it is \
-             not a transit key",
-        );
-    }
-    if primary.origin == Some(Origin::KeyManager) {
-        return refused(EXTERNAL);
-    }
-    if primary.origin == Some(Origin::External) {
-        return refused(
-            "its material was imported, so the service cannot generate its next version",
-        );
-    }
-    Ok(())
-}
-
-/// Describes the version that follows the primary one, if the key can be rotated now.
-fn next_template(records: &Records, key: &KeyRecord) -> Result<KeyTemplate, CallError> {
-    let primary = records.primary(key)?;
-    if key.state != KeyState::Enabled {
-        return Err(CallError::KeyUnusable { key: key.id, state: key.state });
-    }
-    // A restore skips numbers, so a key may have far fewer versions than its primary's number.
-    let is_full = key.primary.get() >= KEY_VERSIONS_MAX
-        && records.versions(key.id)?.len() >= KEY_VERSIONS_MAX as usize;
-    let version = next_key_version(&records.cluster()?, &primary).filter(|_| !is_full);
-    let version = version.ok_or_else(|| Refusal::LimitReached {
-        what: "versions of a key".to_owned(),
-        max: KEY_VERSIONS_MAX.into(),
-    })?;
-    Ok(KeyTemplate {
-        version,
-        version_id: KeyVersionId::from_random(random_id()?),
-        ..template(key, &primary)
-    })
 }

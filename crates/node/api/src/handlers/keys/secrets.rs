@@ -3,7 +3,7 @@
 use twinkeep_core::clock::now_ms;
 use twinkeep_core::id::KeyId;
 use twinkeep_core::key::KeyState;
-use twinkeep_core::lifecycle::{DAY_MS, Due, Task};
+use twinkeep_core::lifecycle::{DAY_MS, Task};
 use twinkeep_core::record::{KeyRecord, Record as _};
 use twinkeep_core::secret::{KeySecretCount, Secret};
 use twinkeep_core::state::{Fault, Read};
@@ -14,13 +14,12 @@ use twinkeep_proto::v1;
 
 use super::Keys;
 use crate::handlers::convert::held_key;
+use crate::maintenance::keys::due::{due_within, held_by_secrets};
 
 /// Most secrets that a response names.
 const NAMES_MAX: usize = 20;
 /// Secrets that are read before other calls get to run. It divides [`PAGE_ROWS_MAX`].
 const CHUNK: usize = 125;
-/// Most entries of a task that are examined for the metric and for Diagnose.
-const DUE_MAX: usize = 1000;
 /// How long before its expiry Diagnose reports key material that secrets use.
 const EXPIRY_NOTICE_MS: u64 = 30 * DAY_MS;
 /// How much later than its key a secret may end. Another node's clock may have set that time.
@@ -102,17 +101,6 @@ fn in_use(key: KeyId, v1::KeySecrets { count, names }: &v1::KeySecrets) -> CallE
          period. To lose their versions under the key, run `twinkeep key schedule-deletion {key} \
          --ignore-secrets`"
     ))
-}
-
-fn due_within(state: &dyn Read, task: Task, within_ms: u64) -> Result<Vec<Due>, Fault> {
-    let (now, mut due) = (now_ms(state)?, Due::page(state, task, None, DUE_MAX)?);
-    due.retain(|due| due.at_ms <= now.saturating_add(within_ms));
-    Ok(due)
-}
-
-/// Returns the keys whose waiting period has ended, and whose destruction waits for secrets.
-pub fn held_by_secrets(state: &dyn Read) -> Result<Vec<Due>, Fault> {
-    due_within(state, Task::AwaitSecrets, 0)
 }
 
 /// Returns the held keys, and those whose material expires soon while secrets use them.

@@ -26,7 +26,7 @@ use twinkeep_proto::v1;
 
 pub(super) use self::roles::shown as shown_role;
 pub(super) use self::tokens::shown as shown_token;
-use super::material::random_id;
+use crate::maintenance::material::random_id;
 
 /// Most entries of a list of CIDRs, patterns or policy names.
 const LIST_MAX: usize = 64;

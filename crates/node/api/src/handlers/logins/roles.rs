@@ -30,8 +30,8 @@ use super::{
 };
 use crate::handlers::convert::durability;
 use crate::handlers::credentials::claim_text as text;
-use crate::handlers::material::random_id;
 use crate::handlers::removal;
+use crate::maintenance::material::random_id;
 
 const ROLE_BYTES_MAX: usize = 16 << 10;
 const TTL_S_DEFAULT: u32 = 3600;

@@ -16,7 +16,7 @@ use twinkeep_proto::v1;
 
 use super::{LIST_MAX, Logins, check_may_name_callers, description, random_uuid, strings};
 use crate::handlers::convert::durability;
-use crate::handlers::material::random_id;
+use crate::maintenance::material::random_id;
 
 fn shown(secret: &SecretId) -> v1::SecretId {
     v1::SecretId {

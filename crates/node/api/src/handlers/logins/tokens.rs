@@ -18,7 +18,7 @@ use twinkeep_proto::v1::{self, RenewalOutcome};
 
 use super::{Logins, shown_name, strings};
 use crate::handlers::convert::durability;
-use crate::handlers::material::random_id;
+use crate::maintenance::material::random_id;
 
 /// How long a renewal waits for a leader before it returns the current expiry.
 const RENEWAL_WAIT: Duration = Duration::from_secs(3);

@@ -26,16 +26,16 @@ use super::cluster::Cluster;
 use super::credentials::Credentials;
 use super::crypto::Crypto;
 use super::databases::Connections;
-use super::dependencies::Dependencies;
 use super::external::ExternalInstances;
 use super::hsm::Hardware;
 use super::instances::Instances;
 use super::keys::Keys;
 use super::logins::Logins;
 use super::network::Networks;
-use super::objects::EncryptionCounter;
 use super::policies::Policies;
 use super::secrets::Secrets;
+use crate::maintenance::dependencies::Dependencies;
+use crate::maintenance::objects::EncryptionCounter;
 
 /// All operations of a node.
 pub struct Operations {

@@ -1,17 +1,14 @@
 //! Secrets: `twinkeep.v1.SecretService`.
 
-mod administrator;
 mod folders;
 mod password;
 mod patch;
 mod preflight;
-mod problems;
 mod put;
 mod re_encrypt;
 mod read;
 mod rotate;
 mod rotation_policy;
-mod values;
 mod versions;
 mod write;
 
@@ -30,12 +27,6 @@ use twinkeep_pipeline::state::records::Cached;
 use twinkeep_pipeline::{AdmittedCall, Authorized};
 use twinkeep_proto::v1;
 
-pub use self::administrator::{RotationTarget, connect_with_either};
-pub use self::password::generate as generate_password;
-pub(super) use self::problems::rotation_problems;
-pub use self::problems::{ROTATION_PROBLEMS, rotations_until, scan_rotations};
-pub use self::rotation_policy::is_clone;
-pub use self::values::{SecretValues, unusable};
 use super::convert;
 use super::crypto::Crypto;
 use super::keys::Keys;

@@ -9,8 +9,9 @@ use twinkeep_pipeline::Actor;
 use twinkeep_pipeline::error::reason::Coded as _;
 use twinkeep_pipeline::error::{CallError, failure};
 
-use super::{RotationTarget, SecretValues, Secrets, connect_with_either};
-use crate::handlers::databases;
+use super::Secrets;
+use crate::maintenance::secrets::connections;
+use crate::maintenance::{RotationTarget, SecretValues, connect_with_either};
 
 impl Secrets {
     /// Tests the caller's logins, and then everything that a rotation checks.
@@ -46,7 +47,7 @@ impl Secrets {
     ) -> Result<(), CallError> {
         let ports = &self.ports;
         let database =
-            databases::load(&*ports.control.view(), secret.instance, connection)?.database;
+            connections::load(&*ports.control.view(), secret.instance, connection)?.database;
         let mut values = SecretValues::new(ports, &self.caches)?;
         let Ok(current) = values.credential(secret, secret.current()?).await else { return Ok(()) };
         let (is_connected, tested) = match ports.databases.connect(&database, current.login()).await

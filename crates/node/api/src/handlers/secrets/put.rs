@@ -19,7 +19,7 @@ use super::rotation_policy::RotationPolicy;
 use super::write::{Write, check_reader, chosen_key, precondition};
 use super::{Named, Secrets, shown};
 use crate::handlers::convert::durability;
-use crate::handlers::material::random_id;
+use crate::maintenance::material::random_id;
 
 fn check_value(value: &[u8]) -> Result<(), CallError> {
     if value.is_empty() {

@@ -20,12 +20,12 @@ use twinkeep_pipeline::{AdmittedCall, Handle, operation as op};
 use twinkeep_proto::v1;
 
 use super::write::Write;
-use super::{Named, RotationTarget, Secrets, shown};
+use super::{Named, Secrets, shown};
 use crate::handlers::convert::durability;
-use crate::handlers::databases;
+use crate::maintenance::RotationTarget;
+use crate::maintenance::secrets::clones::{CLONE_SUFFIX, is_clone};
+use crate::maintenance::secrets::connections;
 
-/// Marks the second account that the first rotation creates.
-const CLONE_SUFFIX: &str = "_clone";
 const INTERVAL_S_MIN: u32 = 60;
 const INTERVAL_S_MAX: u32 = 365 * 86_400;
 const SECOND_ACCOUNT: &str = "rotation.second_account";
@@ -133,7 +133,7 @@ impl Secrets {
         let current = Credential::parse(value)
             .map_err(|problem| Invalid::Text { field: "value", problem: problem.to_owned() })?;
         let accounts = policy.accounts(current.account.clone())?;
-        let mut connection = databases::load(&*self.changes.control().view(), instance, name)?;
+        let mut connection = connections::load(&*self.changes.control().view(), instance, name)?;
         // `apply` reports that the secret exists, or repeats the outcome of a copy of this request.
         connection.claims.retain(|_, claimant| claimant != secret);
         connection.check_claim(&accounts)?;
@@ -239,9 +239,4 @@ impl<'a> RotationPolicy<'a> {
         }
         Ok(vec![current, second])
     }
-}
-
-/// Tells whether an account is named as the clone of another.
-pub fn is_clone(account: &AccountName, original: &AccountName) -> bool {
-    account.as_str().strip_suffix(CLONE_SUFFIX) == Some(original.as_str())
 }

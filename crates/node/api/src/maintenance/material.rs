@@ -11,7 +11,7 @@ use twinkeep_pipeline::error::CallError;
 use twinkeep_pipeline::ports::Ports;
 
 /// Describes the first version of a key with new random ids.
-pub(super) fn new_template(spec: KeySpec, usage: KeyUsage) -> Result<KeyTemplate, CallError> {
+pub(crate) fn new_template(spec: KeySpec, usage: KeyUsage) -> Result<KeyTemplate, CallError> {
     // With the bits of a UUID, so that the key is found by its ARN without a scan.
     let key_id = KeyUuid::of(KeyId::from_bytes(random_id()?)).to_key_id();
     let version_id = KeyVersionId::from_random(random_id()?);
@@ -19,7 +19,7 @@ pub(super) fn new_template(spec: KeySpec, usage: KeyUsage) -> Result<KeyTemplate
 }
 
 /// Generates the material of a software key's version.
-pub(super) async fn generate_software(
+pub(crate) async fn generate_software(
     ports: &Ports,
     call: Call,
     template: &KeyTemplate,

@@ -12,7 +12,7 @@ use twinkeep_crypto::hsm::Object;
 use twinkeep_pipeline::error::CallError;
 use twinkeep_pipeline::ports::Ports;
 
-use crate::handlers::objects::WORK_MAX;
+use crate::maintenance::objects::WORK_MAX;
 
 /// Most keys that are read before other calls get to run.
 const CHUNK_KEYS: usize = 128;

@@ -35,7 +35,7 @@ const RENEWED_OFTEN_MS: u64 = 20 * DAY_MS;
 const USAGES_MAX: usize = 20;
 
 /// Returns the list for Diagnose.
-pub(super) async fn current(caches: &Caches, clock: &dyn Clock) -> Result<Expiring, CallError> {
+pub(crate) async fn current(caches: &Caches, clock: &dyn Clock) -> Result<Expiring, CallError> {
     let (mut list, is_complete) = scan(caches, clock.unix_ms(), INLINE_ROWS_MAX).await?;
     if !is_complete {
         let known = caches.expiring.lock().clone();
@@ -68,7 +68,7 @@ fn with_observations(
     Ok(list)
 }
 
-pub(in crate::handlers) fn expiring_entry(
+pub(crate) fn expiring_entry(
     kind: &str,
     instance: InstanceId,
     owner: &impl ToString,

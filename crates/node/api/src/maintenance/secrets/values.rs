@@ -22,9 +22,9 @@ use twinkeep_pipeline::state::records::Cached;
 use twinkeep_xks::Attribution;
 use zeroize::Zeroizing;
 
-use crate::handlers::keys::{is_exposed, rotate_if_exposed};
-use crate::handlers::material::random_id;
-use crate::handlers::objects::EncryptionCounter;
+use crate::maintenance::keys::exposed::{is_exposed, rotate_if_exposed};
+use crate::maintenance::material::random_id;
+use crate::maintenance::objects::EncryptionCounter;
 
 /// The keys of secrets, for one attempt.
 pub struct SecretValues<'a> {

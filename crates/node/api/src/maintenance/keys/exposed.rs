@@ -15,11 +15,11 @@ use twinkeep_pipeline::limits::DEADLINE_DEFAULT;
 use twinkeep_pipeline::ports::Ports;
 use twinkeep_pipeline::state::page::records_after;
 use twinkeep_pipeline::state::records::Records;
-use twinkeep_pipeline::{Actor, AdmittedCall, deadline};
+use twinkeep_pipeline::{Actor, deadline};
 
-use super::{Keys, prepare_rotation};
-use crate::handlers::material::random_id;
-use crate::handlers::objects::propose;
+use super::rotation::prepare_rotation;
+use crate::maintenance::material::random_id;
+use crate::maintenance::objects::propose;
 
 /// Keys that are read before other calls get to run.
 const CHUNK: usize = 128;
@@ -27,17 +27,6 @@ const CHUNK: usize = 128;
 /// Tells whether the root key that was replaced at a log index protected a version's material.
 pub fn is_exposed(version: &KeyVersionRecord, exposed_before: u64) -> bool {
     version.backend != BackendKind::Pkcs11 && version.created_index < exposed_before
-}
-
-impl Keys {
-    /// Rotates a key that the call found exposed, so that the call can run again.
-    pub(crate) async fn rotate_exposed(
-        &self,
-        call: &AdmittedCall,
-        key: KeyId,
-    ) -> Result<(), CallError> {
-        rotate_if_exposed(&self.ports, call.records(), key, call.deadline()).await
-    }
 }
 
 /// Rotates every exposed key that encrypts secrets, if that is possible. A key that is skipped is

@@ -27,7 +27,7 @@ use twinkeep_pipeline::{Actor, deadline};
 use super::counts::{Count, Counts};
 use super::factory::WORK_MAX;
 use super::{ObjectFactory, propose};
-use crate::handlers::material::{random_id, seal_generated};
+use crate::maintenance::material::{random_id, seal_generated};
 
 const REPORT_EVERY: Duration = Duration::from_secs(1);
 /// After a rotation that failed: each attempt costs log entries and synced audit records, and a

@@ -9,7 +9,7 @@ use twinkeep_pipeline::error::CallError;
 use twinkeep_pipeline::parse::database_credential::Credential;
 use twinkeep_pipeline::ports::{DatabaseSession, Databases};
 
-use crate::handlers::databases;
+use super::connections;
 
 const TWO_ACCOUNTS: &str = "the second account may lack its privileges; set up the rotation of an \
                             administrator secret with one account";
@@ -36,7 +36,7 @@ impl RotationTarget<'_> {
         let instance = self.connection.instance;
         let uses = AdminUses::load(view, &(instance, self.secret.clone()))?;
         for name in uses.into_iter().flat_map(|uses| uses.connections) {
-            self.check_admin_of(&name, &databases::load(view, instance, &name)?.database)?;
+            self.check_admin_of(&name, &connections::load(view, instance, &name)?.database)?;
         }
         Ok(())
     }

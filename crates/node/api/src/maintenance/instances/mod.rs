@@ -1,0 +1,5 @@
+//! The instances' health, terms and quotas.
+
+pub(crate) mod renewal;
+pub(crate) mod reports;
+pub(crate) mod warnings;
