@@ -9,3 +9,14 @@ pub use handlers::{
     ClientKeyError, Crypto, Directory, EncodedRpc, EncodedStreamRpc, Home, ListKind, Namespace,
     NamespaceError, Operations, PolicyDraft, Rpc, XksStatus,
 };
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn maintenance_imports_no_handler() {
+        twinkeep_testkit::layers::assert_layered(
+            concat!(env!("CARGO_MANIFEST_DIR"), "/src"),
+            &[&["maintenance"], &["handlers"]],
+        );
+    }
+}
