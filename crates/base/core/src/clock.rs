@@ -23,6 +23,10 @@ pub trait Clock: Send + Sync {
     fn elapsed(&self) -> Duration;
 }
 
+/// Clocks within this distance agree. A leader advances the replicated clock only if its own clock
+/// agrees with enough others.
+pub const SKEW_MAX_MS: u64 = 5_000;
+
 /// One day in milliseconds.
 pub const DAY_MS: u64 = 86_400_000;
 

@@ -16,7 +16,7 @@ use futures::TryStreamExt;
 use openraft::errors::{ClientWriteError, RaftError};
 use openraft::raft::{WriteOption, WriteResponse};
 use tokio::time::Instant;
-use twinkeep_core::clock::{UnixMs, now_ms};
+use twinkeep_core::clock::{SKEW_MAX_MS, UnixMs, now_ms};
 use twinkeep_core::name::ZoneName;
 use twinkeep_core::record::NodeRecord;
 use twinkeep_core::topology::{NodeRole, Standing};
@@ -33,8 +33,6 @@ pub(super) type WriteError = RaftError<TypeConfig, ClientWriteError<TypeConfig>>
 
 /// Age of the replicated clock beyond which the leader advances it.
 const STALE_MS: UnixMs = 1_000;
-/// Largest skew at which two clocks agree.
-const SKEW_MS_MAX: u64 = 5_000;
 /// A zone counts as unreachable when no data node's clock was read for this long.
 const SILENCE_MAX: Duration = Duration::from_secs(3);
 
@@ -162,7 +160,7 @@ fn agreement<'a>(
         is_alone = false;
         let Some(reading) = peer_infos.get(&node.id.get()) else { continue };
         if now.saturating_duration_since(reading.at) <= SILENCE_MAX {
-            let agrees = reading.clock_ahead_ms.unsigned_abs() <= SKEW_MS_MAX;
+            let agrees = reading.clock_ahead_ms.unsigned_abs() <= SKEW_MAX_MS;
             *zones.entry(&node.placement.zone).or_default() |= agrees;
         }
     }

@@ -6,7 +6,7 @@ mod review;
 use anyhow::{Context as _, Result, ensure};
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use twinkeep_client::{Error, v1};
-use twinkeep_core::secret::SecretName;
+use twinkeep_core::secret::{SecretName, VALUE_BYTES_MAX};
 
 use super::{Resource, checks, created, fields, found, secret_keys};
 use crate::connection::Session;
@@ -17,7 +17,6 @@ use crate::model::time;
 use crate::model::validate::{at_most_one, together};
 use crate::model::value::{Value, object};
 
-const VALUE_BYTES_MAX: usize = 65_536;
 /// The attributes that stand for the value in the state.
 const CONTENT: &[&str] = &["value", "value_base64", "value_wo_version"];
 /// The creator of the versions that rotation adds.

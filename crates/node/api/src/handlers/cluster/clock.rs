@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use twinkeep_core::clock::{Utc, now_ms};
+use twinkeep_core::clock::{SKEW_MAX_MS, Utc, now_ms};
 use twinkeep_core::record::{NodeRecord, Record as _};
 use twinkeep_core::topology::NodeRole;
 use twinkeep_pipeline::error::CallError;
@@ -14,9 +14,6 @@ use twinkeep_state::command::Command;
 use super::Cluster;
 use crate::handlers::convert;
 
-/// Clocks within this distance agree. Leaders use the same bound before they advance the replicated
-/// clock.
-const CLOCK_SKEW_MS_MAX: u64 = 5_000;
 /// An older reading of a peer's clock is ignored.
 const READING_AGE_MAX: Duration = Duration::from_secs(5);
 
@@ -34,7 +31,7 @@ impl Handle<op::SetClusterClock> for Cluster {
         let from_unix_ms = now_ms(&*control.view())?;
         let machine = self.cluster.diagnose();
         let mut to_unix_ms = from_unix_ms;
-        if from_unix_ms > machine.unix_ms.saturating_add(CLOCK_SKEW_MS_MAX) {
+        if from_unix_ms > machine.unix_ms.saturating_add(SKEW_MAX_MS) {
             self.check_agreement(&machine)?;
             to_unix_ms = machine.unix_ms;
             let command = Command::SetClock { unix_ms: to_unix_ms, expected_ms: from_unix_ms };
@@ -61,8 +58,7 @@ impl Cluster {
         for peer in machine.peers.iter().filter(|peer| peer.read_ago <= READING_AGE_MAX) {
             let record = NodeRecord::load(&*self.changes.control().view(), &peer.node)?;
             let apart_ms = peer.clock_ahead_ms.unsigned_abs();
-            if apart_ms > CLOCK_SKEW_MS_MAX
-                && record.is_some_and(|record| record.role == NodeRole::Data)
+            if apart_ms > SKEW_MAX_MS && record.is_some_and(|record| record.role == NodeRole::Data)
             {
                 return Err(CallError::ClocksDisagree {
                     node: peer.node,
