@@ -77,10 +77,10 @@ const JOBS: &[(&str, JobFn)] = &[
     ("expiry-metrics", |node| node.report_expiry().boxed()),
     ("rotation-metrics", |node| node.report_rotation_problems().boxed()),
     ("backup-metrics", |node| node.report_backup_age().boxed()),
-    ("encryption-counts", |node| node.counter.report_for_ever(&node.ports).boxed()),
-    ("encryption-limits", |node| node.counter.rotate_for_ever(&node.ports).boxed()),
+    ("encryption-counts", |node| node.counter.report_periodically(&node.ports).boxed()),
+    ("encryption-limits", |node| node.counter.rotate_periodically(&node.ports).boxed()),
     ("hsm-orphans", |node| sweep_orphans(&node.ports, node.me).boxed()),
-    ("dependencies", |node| node.dependencies.check_for_ever().boxed()),
+    ("dependencies", |node| node.dependencies.check_periodically().boxed()),
     ("peer-reports", |node| exchange_reports(node.ports.clone(), Arc::clone(&node.caches)).boxed()),
     ("external-proxies", |node| {
         let (proxies, instances) = (&node.ports.backends.external, &node.ports.instances);

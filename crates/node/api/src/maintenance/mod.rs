@@ -25,7 +25,7 @@ pub use self::keys::exposed::{is_exposed, rotate_exposed_secret_keys, rotate_if_
 pub use self::keys::rotation::prepare_rotation;
 pub use self::material::random_id;
 pub use self::objects::{EncryptionCounter, ObjectFactory, Pending, WORK_MAX, propose};
-pub use self::orphans::sweep_for_ever as sweep_orphans;
+pub use self::orphans::sweep_periodically as sweep_orphans;
 pub use self::secrets::administrator::{RotationTarget, connect_with_either};
 pub use self::secrets::clones::is_clone;
 pub use self::secrets::connections::load as load_connection;

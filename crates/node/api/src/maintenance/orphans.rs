@@ -25,7 +25,7 @@ const LEADER_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 const CHECKS_PER_SWEEP: u64 = 120;
 
 /// On the leader, periodically sweeps the HSMs for objects that belong to no key.
-pub async fn sweep_for_ever(ports: &Ports, me: NodeId) {
+pub async fn sweep_periodically(ports: &Ports, me: NodeId) {
     let found = gauge!(ORPHAN_OBJECTS);
     let (mut checks_as_leader, mut counts) = (0, HashMap::new());
     loop {

@@ -1,35 +1,35 @@
-//! Whether a history is linearizable: whether each call can have taken effect at one moment between
-//! its begin and its answer (Herlihy and Wing, "Linearizability: A Correctness Condition for
-//! Concurrent Objects", 1990).
+//! Checks whether a history is linearizable: whether each call can have taken effect at one moment
+//! between its request and its response (Herlihy and Wing, "Linearizability: A Correctness
+//! Condition for Concurrent Objects", 1990).
 //!
-//! The search is that of Wing and Gong with the memory of Lowe ("Testing for linearizability",
-//! 2017): calls are tried as the next one to take effect, and a set of calls that led to a state
-//! once is not tried again. Judge each object for itself: a history is linearizable if that of each
-//! object is, and the search grows with the calls that overlap.
+//! This is Wing and Gong's search with Lowe's memoization ("Testing for linearizability", 2017). It
+//! tries each call as the next to take effect, and skips a set of calls that has already led to the
+//! same state. Check each object separately: a history is linearizable if each object's history is,
+//! and the search grows with the number of overlapping calls.
 
 use std::collections::HashSet;
 use std::hash::Hash;
 
-/// A call to an object. Times are those of one clock, in whatever unit.
+/// A call to an object. All times come from one clock, in any unit.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Call<O, R> {
     /// When it was sent.
     pub called: u64,
-    /// When its answer came, and what it said; `None` where nobody knows what became of it: it may
+    /// When its response arrived, and the response. `None` if the outcome is unknown: the call may
     /// have taken effect at any time since it was sent, or never.
     pub returned: Option<(u64, R)>,
-    /// What was asked.
+    /// The request.
     pub operation: O,
 }
 
-/// What an object does when one call comes after the other.
+/// An object's sequential specification.
 pub trait Object: Clone + Eq + Hash {
-    /// What it can be asked.
+    /// Its requests.
     type Operation;
-    /// What it answers.
+    /// Its responses.
     type Response: PartialEq;
 
-    /// Carries out an operation and returns the answer.
+    /// Runs an operation and returns the response.
     fn apply(&mut self, operation: &Self::Operation) -> Self::Response;
 }
 

@@ -58,7 +58,7 @@ impl Dependencies {
     }
 
     /// Repeats the checks and exports the number of failures, on sealed nodes too.
-    pub async fn check_for_ever(&self) {
+    pub async fn check_periodically(&self) {
         loop {
             // A store that fails stops the node.
             if let Ok(all) = self.report().await {

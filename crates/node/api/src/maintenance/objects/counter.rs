@@ -57,7 +57,7 @@ impl EncryptionCounter {
     }
 
     /// Adds this node's counts to the replicated ones.
-    pub async fn report_for_ever(&self, ports: &Ports) {
+    pub async fn report_periodically(&self, ports: &Ports) {
         loop {
             tokio::time::sleep(REPORT_EVERY).await;
             for (version, count) in self.counts.take_used() {
@@ -79,7 +79,7 @@ impl EncryptionCounter {
 
     /// Runs separately from the reports, on which the limit depends: an HSM may take minutes to
     /// generate a key.
-    pub async fn rotate_for_ever(&self, ports: &Ports) {
+    pub async fn rotate_periodically(&self, ports: &Ports) {
         let mut pause = REPORT_EVERY;
         loop {
             tokio::time::sleep(std::mem::replace(&mut pause, REPORT_EVERY)).await;
