@@ -43,6 +43,15 @@ impl Reading {
     /// Reads the clocks; `ours` are the processes that belong to the measurement, beside this one.
     pub(crate) fn take(ours: &[Pid]) -> anyhow::Result<Self> {
         let text = std::fs::read_to_string("/proc/stat").context("cannot read /proc/stat")?;
+        let mut used = cpu_time(rustix::process::getpid())?;
+        for process in ours {
+            used += cpu_time(*process)?;
+        }
+        Self::parse(&text, used)
+    }
+
+    /// Parses the text of `/proc/stat`.
+    fn parse(text: &str, ours: Duration) -> anyhow::Result<Self> {
         // user nice system idle iowait irq softirq steal guest guest_nice, in ticks (proc(5)).
         let line = text.lines().next().and_then(|line| line.strip_prefix("cpu "));
         let line = line.context("/proc/stat has another form than proc(5) says")?;
@@ -52,15 +61,11 @@ impl Reading {
             anyhow::bail!("/proc/stat has another form than proc(5) says");
         };
         let busy = user + nice + system + irq + softirq;
-        let mut used = cpu_time(rustix::process::getpid())?;
-        for process in ours {
-            used += cpu_time(*process)?;
-        }
         Ok(Self {
             steal: of_ticks(steal),
             busy: of_ticks(busy),
             total: of_ticks(busy + idle + iowait + steal),
-            ours: used,
+            ours,
         })
     }
 }
@@ -113,9 +118,10 @@ mod tests {
     }
 
     #[test]
-    fn clocks_can_be_read() {
-        let start = Reading::take(&[]).unwrap();
-        let end = Reading::take(&[]).unwrap();
-        assert!(end.total >= start.total);
+    fn busy_time_excludes_idle_iowait_steal_and_guest_time() {
+        let text = "cpu  1 2 4 8 16 32 64 128 256 512\ncpu0 9 9 9 9 9 9 9 9 9 9\n";
+        let Reading { steal, busy, total, .. } = Reading::parse(text, Duration::ZERO).unwrap();
+        assert_eq!([steal, busy, total], [128, 1 + 2 + 4 + 32 + 64, 255].map(of_ticks));
+        assert!(Reading::parse("cpu  1 2 4 8\n", Duration::ZERO).is_err());
     }
 }

@@ -320,13 +320,23 @@ async fn calls_beyond_the_in_flight_limit_wait() {
 async fn deadline_cancels_the_call_on_the_node() {
     let cluster = Cluster::new();
     let node = cluster.node();
+    let client = cluster.patient_client(&[&node]);
+    client.encrypt(hello()).await.unwrap();
     node.set_behavior(Behavior::Hang);
-    let client = cluster.patient_client(&[&node]).with_deadline(Duration::from_millis(200));
-    let started = Instant::now();
-    let error = client.encrypt(hello()).await.unwrap_err();
-    assert!(matches!(error, Error::DeadlineExceeded { .. }), "{error:?}");
+    let client = client.with_deadline(Duration::from_millis(200));
+    tokio::time::pause();
+    let (started, real_start) = (Instant::now(), std::time::Instant::now());
+    let (result, ()) = tokio::join!(client.encrypt(hello()), async {
+        // The paused clock stands still while this task is busy, however slow the machine is.
+        while count(&node.counters().open) == 0 {
+            assert!(real_start.elapsed() < Duration::from_secs(60), "the call reaches the node");
+            tokio::task::yield_now().await;
+        }
+    });
     let took = started.elapsed();
-    assert!((200..10_000).contains(&took.as_millis()), "{took:?}");
+    tokio::time::resume();
+    assert!(matches!(result, Err(Error::DeadlineExceeded { .. })), "{result:?}");
+    assert!((200..=201).contains(&took.as_millis()), "{took:?}");
     until("the call is cancelled", || count(&node.counters().open) == 0).await;
     // A deadline shorter than the hedge delay.
     let client = client.with_deadline(Duration::from_millis(3));

@@ -156,7 +156,12 @@ async fn closing_stops_a_replaced_agent_too() {
         bench.backend.close();
         bench.until_first_agent_has_ended().await;
     });
-    signed.unwrap_err();
+    let error = signed.unwrap_err();
+    assert!(
+        matches!(error, Error::Unavailable(_))
+            && error.to_string().contains("the connection was closed"),
+        "{error}"
+    );
 }
 
 #[tokio::test]
