@@ -6,14 +6,14 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// What each folder may use besides itself, and the one crate that may use more. A name is a
-/// folder or the path of a crate. Dev-dependencies are not restricted.
+/// What each folder may use besides itself. A name is a folder or the path of a crate.
+/// Dev-dependencies are not restricted.
 const MAY_USE: [(&str, &[&str]); 8] = [
     ("base", &[]),
     ("keys", &["base"]),
     ("node", &["base", "keys"]),
     ("frontends", &["base", "keys", "node/api", "node/pipeline"]),
-    ("node/server", &["frontends"]),
+    ("server", &["base", "keys", "node", "frontends"]),
     ("client", &["base"]),
     ("apps", &["base", "keys", "client", "node/audit", "node/delivery"]),
     ("testing", &["base"]),
@@ -85,10 +85,20 @@ fn crates_use_only_what_their_folder_allows() {
 }
 
 #[test]
+fn folders_use_only_those_listed_before_them() {
+    for (at, (folder, uses)) in MAY_USE.iter().enumerate() {
+        for used in *uses {
+            let is_lower = MAY_USE[..at].iter().any(|(lower, _)| is_in(used, lower));
+            assert!(is_lower, "{folder} would import {used} upward");
+        }
+    }
+}
+
+#[test]
 fn separate_crates_stay_separate() {
     let graph = graph();
     for (from, to) in NEVER_REACHES {
-        assert!(reaches(&graph, "node/server", to), "{to} is not a crate of the server");
+        assert!(reaches(&graph, "server", to), "{to} is not a crate of the server");
         assert!(!reaches(&graph, from, to), "{from} may not depend on {to}");
     }
 }

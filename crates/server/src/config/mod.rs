@@ -558,7 +558,7 @@ fn is_test_address(address: IpAddr) -> bool {
 mod tests {
     use super::*;
 
-    const EXAMPLE: &str = include_str!("../../../../../deploy/twinkeepd.example.toml");
+    const EXAMPLE: &str = include_str!("../../../../deploy/twinkeepd.example.toml");
 
     fn problem(text: &str) -> String {
         match from_toml::<Config>(text) {

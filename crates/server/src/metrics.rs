@@ -211,7 +211,7 @@ mod tests {
 
     use super::*;
 
-    const DOCS: &str = include_str!("../../../../docs/reference/telemetry.md");
+    const DOCS: &str = include_str!("../../../docs/reference/telemetry.md");
     const CRATES: [&str; 9] =
         ["api", "audit", "dns", "jobs", "pkcs11", "raft", "server", "storage", "xks"];
     /// The allowed last words of a metric name: its unit, or the thing that it counts.

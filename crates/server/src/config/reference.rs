@@ -72,7 +72,7 @@ fn configuration_reference_is_current() {
 }
 
 fn check_current(file: &str, page: &str) {
-    let path = format!("{}/../../../{file}", env!("CARGO_MANIFEST_DIR"));
+    let path = format!("{}/../../{file}", env!("CARGO_MANIFEST_DIR"));
     if std::env::var_os("TWINKEEP_BLESS").is_some() {
         std::fs::write(&path, page).unwrap();
     }
