@@ -9,6 +9,7 @@ use twinkeep_core::admission::{AdmissionOrder, Approval};
 use twinkeep_core::id::{ClusterId, Incarnation};
 use twinkeep_core::name::ZoneName;
 use twinkeep_core::topology::NodeRole;
+use twinkeep_files::input;
 use twinkeep_orders::OrderFile;
 use twinkeep_orders::order::requested_key;
 
@@ -76,4 +77,60 @@ async fn identity_of(client: &Client) -> anyhow::Result<(ClusterId, Incarnation,
     let cluster =
         status.cluster_id.parse().context("the service returned an invalid cluster identity")?;
     Ok((cluster, Incarnation::new(status.incarnation)?, status.approvals_min))
+}
+
+/// Returns the time in milliseconds, rounded down to a second.
+pub fn now_ms() -> anyhow::Result<u64> {
+    Ok(u64::try_from(OffsetDateTime::now_utc().unix_timestamp())? * 1000)
+}
+
+/// Reads an argument: an approval itself, or a file with a line for each.
+pub fn approvals_of(argument: &str) -> anyhow::Result<Vec<Approval>> {
+    if let Ok(approval) = argument.parse() {
+        return Ok(vec![approval]);
+    }
+    let text = input::text(argument).with_context(|| {
+        format!("`{argument}` is neither an approval nor a readable file of approvals")
+    })?;
+    let lines = text.lines().map(str::trim).filter(|line| !line.is_empty());
+    let approvals = lines.map(str::parse).collect::<Result<Vec<_>, _>>();
+    let approvals =
+        approvals.with_context(|| format!("{argument} contains an invalid approval"))?;
+    if approvals.is_empty() {
+        bail!("{argument} contains no approval");
+    }
+    Ok(approvals)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn approvals_come_as_text_or_in_files() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("approvals");
+        let path = path.to_str().unwrap();
+        let (ann, bob) = (format!("ann:{}", "0a".repeat(64)), format!("bob:{}", "0b".repeat(64)));
+        let names = |argument: &str| {
+            let approvals = approvals_of(argument).unwrap();
+            approvals.iter().map(|approval| approval.operator.to_string()).collect::<Vec<_>>()
+        };
+        assert_eq!(names(&ann), ["ann"]);
+        std::fs::write(path, format!("{ann}\r\n\n  {bob}\n")).unwrap();
+        assert_eq!(names(path), ["ann", "bob"]);
+    }
+
+    #[test]
+    fn invalid_approval_is_refused_by_name() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("approvals");
+        let path = path.to_str().unwrap();
+        let refused = |argument: &str| format!("{:#}", approvals_of(argument).unwrap_err());
+        assert!(refused("ann:0a").starts_with("`ann:0a` is neither an approval"));
+        for text in ["", "\n", "ann:0a\n"] {
+            std::fs::write(path, text).unwrap();
+            assert!(refused(path).contains("approvals contains"), "{}", refused(path));
+        }
+    }
 }

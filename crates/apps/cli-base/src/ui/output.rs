@@ -171,6 +171,12 @@ pub fn plain_lines(text: &str) -> String {
     text.split('\n').map(plain).collect::<Vec<_>>().join("\n")
 }
 
+/// Returns a text as a POSIX shell reads it as one word: in single quotes, where it needs any.
+pub fn shell_word(text: &str) -> String {
+    let is_plain = text.chars().all(|c| c.is_alphanumeric() || "/._-".contains(c));
+    if is_plain { text.to_owned() } else { format!("'{}'", text.replace('\'', r"'\''")) }
+}
+
 /// Returns a path with its control characters escaped.
 pub fn shown(path: &Path) -> String {
     plain(&path.to_string_lossy())
@@ -293,6 +299,12 @@ mod tests {
     use std::os::unix::fs::PermissionsExt;
 
     use super::*;
+
+    #[test]
+    fn path_that_a_shell_would_split_is_quoted() {
+        assert_eq!(shell_word(".dev/contexts.toml"), ".dev/contexts.toml");
+        assert_eq!(shell_word("Ann's keys/$a"), r"'Ann'\''s keys/$a'");
+    }
 
     #[test]
     fn device_is_written_to_and_not_replaced() {

@@ -21,6 +21,7 @@ use twinkeep_pki::credential::CredentialError;
 
 use crate::ui::duration;
 use crate::ui::exit::{Advice, IS_DEVELOPMENT, NEW_CERTIFICATE};
+pub(crate) use crate::ui::output::shell_word;
 use crate::ui::output::{Format, time};
 pub(crate) use caller_files::{CallerFiles, Unmatched};
 pub(crate) use file::Endpoint;
@@ -450,23 +451,11 @@ fn not_built(error: BuildError, certificate: &Path) -> anyhow::Error {
     anyhow::Error::from(error).context(Advice { what, hint })
 }
 
-/// Returns a text as a POSIX shell reads it as one word: in single quotes, where it needs any.
-pub(crate) fn shell_word(text: &str) -> String {
-    let is_plain = text.chars().all(|c| c.is_alphanumeric() || "/._-".contains(c));
-    if is_plain { text.to_owned() } else { format!("'{}'", text.replace('\'', r"'\''")) }
-}
-
 #[cfg(test)]
 mod tests {
     use clap::Parser as _;
 
     use super::*;
-
-    #[test]
-    fn path_that_a_shell_would_split_is_quoted() {
-        assert_eq!(shell_word(".dev/contexts.toml"), ".dev/contexts.toml");
-        assert_eq!(shell_word("Ann's keys/$a"), r"'Ann'\''s keys/$a'");
-    }
 
     #[test]
     fn next_command_is_printed_with_the_options_that_chose_cluster_and_caller() {

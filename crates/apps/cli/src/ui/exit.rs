@@ -4,6 +4,7 @@ use std::fmt;
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+pub(crate) use twinkeep_cli_base::ui::error::{Advice, NEW_CERTIFICATE, Usage};
 use twinkeep_client::v1::ErrorReason;
 use twinkeep_client::{BuildError, Error, Outcome as Call};
 
@@ -11,38 +12,8 @@ use super::failure::Failure;
 use super::outcome::{Cause, Outcome};
 use super::output::Format;
 
-/// How a caller gets a certificate.
-pub(crate) const NEW_CERTIFICATE: &str = "an admin can issue a new certificate with `twinkeep \
-                                          access issue-certificate`. If no admin is left, see \
-                                          `twinkeep recover admin-order --help`";
-
 /// Whether the command calls a development cluster, the only kind that has `--as admin`.
 pub(crate) static IS_DEVELOPMENT: AtomicBool = AtomicBool::new(false);
-
-/// An error context: what failed, and a hint that only the call site knows.
-#[derive(Debug, Clone, Copy)]
-pub(crate) struct Advice {
-    pub(crate) what: &'static str,
-    pub(crate) hint: &'static str,
-}
-
-impl fmt::Display for Advice {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.what)
-    }
-}
-
-/// A usage error that the argument parser cannot detect.
-#[derive(Debug)]
-pub(crate) struct Usage(pub(crate) String);
-
-impl std::error::Error for Usage {}
-
-impl fmt::Display for Usage {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.0)
-    }
-}
 
 /// Why the user's own command could not be started.
 #[derive(Debug)]

@@ -14,7 +14,7 @@ use crate::ui::output::time;
 static IS_PENDING: AtomicBool = AtomicBool::new(false);
 
 /// Returns the outcome of a command, given the revocations that it has made.
-pub(crate) fn outcome(outcome: Outcome) -> Outcome {
+pub fn outcome(outcome: Outcome) -> Outcome {
     match outcome {
         Outcome::Done => Outcome::done_or_pending(!IS_PENDING.load(Ordering::Relaxed)),
         other => other,
@@ -23,7 +23,7 @@ pub(crate) fn outcome(outcome: Outcome) -> Outcome {
 
 /// How far a disable or a revocation has propagated.
 #[derive(Debug, Serialize)]
-pub(crate) struct Effect {
+pub struct Effect {
     effective_everywhere: bool,
     /// Empty when effective everywhere: a document has the same fields whatever the cluster is
     /// doing.
@@ -35,23 +35,25 @@ pub(crate) struct Effect {
 
 /// The data nodes that may not have a change yet.
 #[derive(Debug, Serialize)]
-pub(crate) struct PendingNodes {
+pub struct PendingNodes {
     pending_node_ids: Vec<u64>,
 }
 
 impl PendingNodes {
-    pub(crate) fn of(pending_node_ids: Vec<u64>) -> Self {
+    /// Wraps the ids from a response.
+    pub fn of(pending_node_ids: Vec<u64>) -> Self {
         Self { pending_node_ids }
     }
 
     /// Writes a line for each node.
-    pub(crate) fn table(&self, out: &mut dyn Write) -> io::Result<()> {
+    pub fn table(&self, out: &mut dyn Write) -> io::Result<()> {
         let mut nodes = self.pending_node_ids.iter();
         nodes.try_for_each(|node| writeln!(out, "pending      node {node} may not have the change"))
     }
 }
 
 /// Returns the [`Effect`] of a response that names its pending nodes.
+#[macro_export]
 macro_rules! effect {
     ($response:ident) => {
         $crate::ui::effect::Effect::with_nodes(
@@ -61,7 +63,7 @@ macro_rules! effect {
         )
     };
 }
-pub(crate) use effect;
+pub use crate::effect;
 
 #[derive(Debug, Serialize)]
 struct Pending {
@@ -70,13 +72,14 @@ struct Pending {
 }
 
 impl Effect {
-    pub(crate) fn of(effective_everywhere: bool, pending_in: Vec<v1::PendingZone>) -> Self {
+    /// Describes a response. A pending zone makes the command's outcome pending.
+    pub fn of(effective_everywhere: bool, pending_in: Vec<v1::PendingZone>) -> Self {
         IS_PENDING.fetch_or(!pending_in.is_empty(), Ordering::Relaxed);
         Self::for_now(effective_everywhere, pending_in)
     }
 
     /// As [`Self::of`], for a command that goes on to ask each node itself.
-    pub(crate) fn for_now(effective_everywhere: bool, pending_in: Vec<v1::PendingZone>) -> Self {
+    pub fn for_now(effective_everywhere: bool, pending_in: Vec<v1::PendingZone>) -> Self {
         let pending = |pending: v1::PendingZone| Pending {
             zone: pending.zone,
             until: time(pending.until_unix_ms),
@@ -86,7 +89,7 @@ impl Effect {
     }
 
     /// As [`Self::of`], and names the pending nodes.
-    pub(crate) fn with_nodes(
+    pub fn with_nodes(
         effective_everywhere: bool,
         pending_in: Vec<v1::PendingZone>,
         pending_node_ids: Vec<u64>,
@@ -96,12 +99,12 @@ impl Effect {
     }
 
     /// Whether it is used nowhere any more.
-    pub(crate) fn is_everywhere(&self) -> bool {
+    pub fn is_everywhere(&self) -> bool {
         self.effective_everywhere
     }
 
     /// Writes it as lines of a table.
-    pub(crate) fn table(&self, out: &mut dyn Write) -> io::Result<()> {
+    pub fn table(&self, out: &mut dyn Write) -> io::Result<()> {
         if self.effective_everywhere {
             return writeln!(out, "effective    everywhere");
         }
@@ -118,7 +121,7 @@ impl Effect {
 
 /// Writes where a change was on disk when it was acknowledged, the last line of a table; nothing
 /// for what is no change.
-pub(crate) fn durable(out: &mut dyn Write, durability: Option<&str>) -> io::Result<()> {
+pub fn durable(out: &mut dyn Write, durability: Option<&str>) -> io::Result<()> {
     durability.map_or(Ok(()), |durability| writeln!(out, "durable      {durability}"))
 }
 
