@@ -2,12 +2,7 @@
 
 #![no_main]
 
-// The CLI has no library target.
-#[allow(dead_code)]
-#[path = "../crates/apps/cli/src/commands/access/vault_policy/mod.rs"]
-mod vault_policy;
-
-use vault_policy::{Mounts, Rules, is_vault_policy};
+use twinkeep_migrate::vault_policy::{Mounts, Rules, is_vault_policy};
 
 libfuzzer_sys::fuzz_target!(|text: &str| {
     let mut rules = Rules::default();

@@ -2,12 +2,8 @@
 
 #![no_main]
 
-// The CLI has no library target.
-#[allow(dead_code)]
-#[path = "../crates/apps/cli/src/commands/migrate/value.rs"]
-mod value;
-
 use serde_json::{Value, from_slice};
+use twinkeep_migrate::value;
 
 libfuzzer_sys::fuzz_target!(|json: &[u8]| {
     let unescaped = value::unescaped(json);

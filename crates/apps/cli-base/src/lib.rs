@@ -1,4 +1,4 @@
-//! The parts of `twinkeep` that the `cli`, `dev` and `doctor` crates share.
+//! The parts of `twinkeep` that the `cli` crate and its libraries share.
 //!
 //! Code that only one of them uses belongs in that crate. A module imports only the modules below
 //! it in this table.

@@ -13,8 +13,7 @@ mod outcome;
 mod own_allows;
 mod policies;
 mod secret_ids;
-pub(crate) mod vault_file;
-pub(crate) mod vault_policy;
+mod vault_file;
 mod who_can;
 
 use std::io::{self, Write};

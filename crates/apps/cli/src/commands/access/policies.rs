@@ -11,9 +11,9 @@ use twinkeep_client::v1::ErrorReason;
 use twinkeep_client::{Client, Detail, Error, v1};
 use twinkeep_files::input;
 use twinkeep_files::text::plain;
+use twinkeep_migrate::vault_policy::is_vault_policy;
 
 use super::outcome::{Deleted, outcome};
-use super::vault_policy::is_vault_policy;
 use super::{Grant, vault_file};
 use crate::commands::scope::Scope;
 use crate::service::{instance_names, overwrite};

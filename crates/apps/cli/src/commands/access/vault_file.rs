@@ -2,9 +2,8 @@
 
 use anyhow::{bail, ensure};
 use twinkeep_client::{Client, v1};
-use twinkeep_core::mount::MountEngine;
+use twinkeep_migrate::vault_policy::{Rules, mounts_of};
 
-use super::vault_policy::{Mounts, Rules};
 use crate::ui::exit::Usage;
 use crate::ui::output::plain;
 
@@ -82,12 +81,4 @@ async fn check_only_vault_policy(client: &Client, target: &v1::PolicyTarget) -> 
         );
     }
     Ok(())
-}
-
-pub(crate) fn mounts_of(instance: &v1::Instance) -> Mounts {
-    let known = |mount: &v1::Mount| {
-        let engine = MountEngine::ALL.iter().find(|engine| **engine as i32 == mount.engine)?;
-        Some((mount.path.parse().ok()?, *engine))
-    };
-    instance.mounts.iter().filter_map(known).collect()
 }

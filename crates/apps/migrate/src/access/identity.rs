@@ -8,7 +8,7 @@ use futures::{StreamExt as _, TryStreamExt as _, stream};
 use serde::Deserialize;
 
 use super::method::Method;
-use crate::commands::migrate::{CONCURRENCY, Migration};
+use crate::{CONCURRENCY, Migration};
 
 /// An entity or a group.
 #[derive(Default, Deserialize)]

@@ -8,6 +8,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde::Deserialize;
 use serde_json::Value;
+use twinkeep_cli_base::ui::names::Named as _;
 use twinkeep_client::v1::{self, KeySpec, TransitCipher};
 use twinkeep_client::{Client, Error};
 use twinkeep_core::lifecycle::ROTATION_DAYS;
@@ -23,7 +24,6 @@ use super::record::Kind;
 use super::report::{Findings, Outcome, Status};
 use super::target::COPIED;
 use super::vault::unix_ms;
-use crate::ui::names::Named as _;
 
 const IMPORT_RETRIES_MAX: usize = 2;
 const ROTATE_LATER: &str = "Vault still has its material; rotate it after the switch, unless \

@@ -11,7 +11,7 @@ use twinkeep_core::policy::{VaultAcl, VaultRoute, deciding_rule, grants, overlap
 use super::rules::Rules;
 
 /// The mounts that a translation covers.
-pub(crate) type Mounts = BTreeMap<MountPath, MountEngine>;
+pub type Mounts = BTreeMap<MountPath, MountEngine>;
 
 const TEMPLATE: &str = "{{";
 
@@ -57,20 +57,22 @@ const fn closed(engine: MountEngine) -> &'static [(Capability, &'static str)] {
     }
 }
 
+/// A native policy, and how it differs from the rules.
 #[derive(Debug, Default)]
-pub(crate) struct Translation {
+pub struct Translation {
     /// A native policy; `None` if the rules allow nothing in these mounts.
-    pub(crate) document: Option<Value>,
+    pub document: Option<Value>,
     /// Why a rule does not allow what it was written for, by its path.
-    pub(crate) losses: BTreeMap<String, String>,
+    pub losses: BTreeMap<String, String>,
     /// What a wildcard that was translated also covers in Vault, by its path.
-    pub(crate) notes: BTreeMap<String, String>,
+    pub notes: BTreeMap<String, String>,
     /// The folders that cannot be listed, although the current Vault or OpenBao allows it.
     pub(crate) disputed_lists: Vec<String>,
 }
 
 impl Rules {
-    pub(crate) fn translate(&self, mounts: &Mounts) -> Translation {
+    /// Translates the rules for these mounts.
+    pub fn translate(&self, mounts: &Mounts) -> Translation {
         let mut result = Translation::default();
         let acls =
             mounts.iter().map(|(mount, engine)| self.acl(mount, *engine, &mut result.losses));
@@ -126,7 +128,7 @@ impl Rules {
     }
 
     /// Returns the pattern of the `deny` that decides a path outside the mounts.
-    pub(crate) fn denying(&self, path: &str) -> Option<String> {
+    pub fn denying(&self, path: &str) -> Option<String> {
         let rules = self.concerning(path, &mut BTreeMap::new());
         let (pattern, _) = deciding_rule(&rules, path)?;
         self.0.get(pattern)?.denies.then(|| pattern.clone())
@@ -134,7 +136,7 @@ impl Rules {
 
     /// Tells whether the rules allow a write to a path outside the mounts, such as
     /// `auth/token/create`.
-    pub(crate) fn allows_update(&self, path: &str) -> bool {
+    pub fn allows_update(&self, path: &str) -> bool {
         let rules = self.concerning(path, &mut BTreeMap::new());
         grants(&rules, Update, path)
     }

@@ -24,7 +24,7 @@ const CONSTRAINTS: [&str; 10] = [
 
 /// The rules of one or more policies, by path.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(crate) struct Rules(pub(super) BTreeMap<String, Rule>);
+pub struct Rules(pub(super) BTreeMap<String, Rule>);
 
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Rule {
@@ -36,7 +36,7 @@ pub(super) struct Rule {
 }
 
 /// Tells a Vault policy from a native or an AWS policy, which are JSON without `path`.
-pub(crate) fn is_vault_policy(text: &str) -> bool {
+pub fn is_vault_policy(text: &str) -> bool {
     match syntax::parse(text) {
         Ok(members) => members.iter().any(|member| member.name == "path"),
         Err(_) => text.lines().any(|line| line.trim_start_matches([' ', '\t']).starts_with("path")),
@@ -45,7 +45,7 @@ pub(crate) fn is_vault_policy(text: &str) -> bool {
 
 impl Rules {
     /// Adds a policy. An unknown setting is an error, because ignoring it could widen access.
-    pub(crate) fn add(&mut self, policy: &str) -> Result<(), String> {
+    pub fn add(&mut self, policy: &str) -> Result<(), String> {
         for top in syntax::parse(policy)? {
             match top.name.as_str() {
                 "name" => {}

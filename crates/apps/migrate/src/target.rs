@@ -2,11 +2,11 @@
 
 use anyhow::ensure;
 use bytes::Bytes;
+use twinkeep_cli_base::ui::output::shell_word;
 use twinkeep_client::v1;
 
 use super::mounts::Mount;
 use super::{Migration, value};
-use crate::context::shell_word;
 
 /// Starts the description of every copy. The rest identifies the original.
 pub(super) const COPIED: &str = "Copied from Vault";

@@ -14,13 +14,13 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
+use twinkeep_cli_base::ui::error::Usage;
+use twinkeep_cli_base::ui::output::shown;
 use twinkeep_files::input;
 use twinkeep_outbound::{Client, Error, Limits};
 use zeroize::Zeroizing;
 
 use super::tls::{self, Tls};
-use crate::ui::exit::Usage;
-use crate::ui::output::shown;
 
 const LIMITS: Limits = Limits { time: Duration::from_secs(60), response_bytes: 32 << 20 };
 const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'/').remove(b'-').remove(b'_').remove(b'.');

@@ -19,7 +19,7 @@ pub(super) fn from_vault(json: Box<RawValue>) -> Bytes {
 
 /// Removes Vault's escapes, which make XML several times as long. Secrets that release 0.3.0
 /// stored still have them.
-pub(super) fn unescaped(mut json: &[u8]) -> Bytes {
+pub fn unescaped(mut json: &[u8]) -> Bytes {
     let mut text = Zeroizing::new(Vec::with_capacity(json.len()));
     while !json.is_empty() {
         let (read, written) = match json {

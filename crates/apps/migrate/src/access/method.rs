@@ -6,8 +6,8 @@ use serde::Deserialize;
 use serde_json::Value;
 
 use super::{ROOT, role_path};
-use crate::commands::migrate::report::{Report, Status};
-use crate::commands::migrate::{Migration, failure};
+use crate::report::{Report, Status};
+use crate::{Migration, failure};
 
 /// The settings that decide which JWTs a method trusts.
 const TRUST: [&str; 9] = [

@@ -7,6 +7,7 @@ use anyhow::{Context as _, bail, ensure};
 use bytes::Bytes;
 use serde::Deserialize;
 use serde_json::value::RawValue;
+use twinkeep_cli_base::ui::output::shell_word;
 use twinkeep_client::v1::{self, ErrorReason, SecretVersionState};
 use twinkeep_core::secret::{VALUE_BYTES_MAX, VERSIONS_MAX};
 
@@ -16,7 +17,6 @@ use super::report::{Findings, Outcome, Status};
 use super::target::{COPIED, Target};
 use super::vault::unix_ms;
 use super::{Migration, WRITTEN_MEANWHILE, value};
-use crate::context::shell_word;
 
 /// The settings of a secret or a mount in Vault.
 #[derive(Default, Deserialize)]
@@ -342,8 +342,9 @@ impl Settings {
             .as_deref()
             .filter(|_| !self.disables_expiry())
             .unwrap_or("0s");
-        let seconds =
-            crate::ui::duration::parse(after).ok().and_then(|time| time.as_secs().try_into().ok());
+        let seconds = twinkeep_cli_base::ui::duration::parse(after)
+            .ok()
+            .and_then(|time| time.as_secs().try_into().ok());
         let seconds =
             seconds.with_context(|| format!("delete_version_after {after} is out of range"))?;
         Ok(v1::SecretSettings {

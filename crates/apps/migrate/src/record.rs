@@ -10,12 +10,12 @@ use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
+use twinkeep_cli_base::ui::output::shown;
 use twinkeep_core::id::InstanceId;
 use twinkeep_files::input;
 
 use super::contents::Contents;
 use super::digest;
-use crate::ui::output::shown;
 
 /// The line that marks a record that lacks a run, such as one on another machine.
 const INCOMPLETE: &str = "incomplete";

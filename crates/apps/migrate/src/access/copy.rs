@@ -13,10 +13,10 @@ use super::policies::Policies;
 use super::role::Role;
 use super::written::{Written, origin};
 use super::{MARK, role_path};
-use crate::commands::migrate::deleted::DELETED;
-use crate::commands::migrate::record::Kind;
-use crate::commands::migrate::report::{Findings, Outcome, Report, Status};
-use crate::commands::migrate::{Migration, digest};
+use crate::deleted::DELETED;
+use crate::record::Kind;
+use crate::report::{Findings, Outcome, Report, Status};
+use crate::{Migration, digest};
 
 const POLICY_NAME: &str = "vault";
 const PENDING: &str = "an unreachable node may still apply the earlier settings";

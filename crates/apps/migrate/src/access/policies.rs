@@ -8,12 +8,11 @@ use serde_json::Value;
 use twinkeep_client::v1;
 use twinkeep_core::mount::MountPath;
 
-use crate::commands::access::vault_file::mounts_of;
-use crate::commands::access::vault_policy::{Mounts, Rules};
-use crate::commands::migrate::Migration;
-use crate::commands::migrate::mounts::{Engine, Listed};
-use crate::commands::migrate::report::{Findings, Report, Status};
-use crate::commands::migrate::selection::contains;
+use crate::Migration;
+use crate::mounts::{Engine, Listed};
+use crate::report::{Findings, Report, Status};
+use crate::selection::contains;
+use crate::vault_policy::{Mounts, Rules, mounts_of};
 
 const FOLDER: &str = "sys/policies/acl/";
 const BUILT_IN: [&str; 3] = ["root", "default", "default-ceiling"];

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use anyhow::ensure;
 use serde::Deserialize;
 use serde_json::Value;
+use twinkeep_cli_base::ui::error::Usage;
 use twinkeep_client::{Error, v1};
 pub(super) use twinkeep_core::mount::MountEngine as Engine;
 use twinkeep_core::mount::{LEASE_S_DEFAULT, MountDescription, MountPath, Mounts};
@@ -13,7 +14,6 @@ use super::report::{Findings, Outcome, Report, Status};
 use super::secrets::{Settings, same_settings};
 use super::vault::Unavailable;
 use super::{Migration, failure};
-use crate::ui::exit::Usage;
 
 /// The engines that every Vault has, which the report leaves out.
 const BUILT_IN: [&str; 4] = ["system", "identity", "cubbyhole", "agent_registry"];

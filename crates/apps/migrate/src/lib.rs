@@ -3,6 +3,9 @@
 //! The command changes nothing in Vault, and undoes no change in Twinkeep. It resumes from what the
 //! instance already contains (ADR 0075), and its only file is the record of what it has copied.
 
+#[macro_use(eprintln)]
+extern crate twinkeep_cli_base;
+
 mod access;
 mod contents;
 mod deleted;
@@ -16,13 +19,18 @@ mod selection;
 mod target;
 mod tls;
 mod unversioned;
-mod value;
+pub mod value;
 mod vault;
+pub mod vault_policy;
 
 use std::collections::BTreeSet;
 
 use anyhow::{Context as _, ensure};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
+use twinkeep_cli_base::service::lookup;
+use twinkeep_cli_base::ui::error::Usage;
+use twinkeep_cli_base::ui::outcome;
+use twinkeep_cli_base::ui::output::{Format, show};
 use twinkeep_client::{Client, Error, v1};
 
 use self::contents::Contents;
@@ -31,22 +39,11 @@ use self::record::Record;
 use self::report::{Outcome, Report, Status};
 use self::selection::Selection;
 use self::vault::Vault;
-use crate::context::Context;
-use crate::service::deadline::slow_client;
-use crate::service::lookup;
-use crate::ui::exit::Usage;
-use crate::ui::outcome;
-use crate::ui::output::show;
 
 /// Keys or secrets that are in progress at once.
 const CONCURRENCY: usize = 4;
 const WRITTEN_MEANWHILE: &str =
     "it was written in Vault during the migration; run the command again";
-
-#[derive(Debug, clap::Subcommand)]
-pub(crate) enum Migrate {
-    Vault(Options),
-}
 
 /// Copy transit keys, KV secrets, login roles and policies from a running Vault.
 ///
@@ -54,7 +51,7 @@ pub(crate) enum Migrate {
 /// undoes no change in Twinkeep. Run it again to resume. Exits with 1 if a selected key or
 /// secret cannot be copied or differs.
 #[derive(Debug, clap::Args)]
-pub(crate) struct Options {
+pub struct Options {
     #[command(flatten)]
     selection: Selection,
     /// The instance to copy into, by name or id.
@@ -108,13 +105,18 @@ enum Pass {
     Check,
 }
 
-impl Migrate {
-    pub(crate) async fn run(self, context: &Context) -> anyhow::Result<outcome::Outcome> {
-        let Self::Vault(options) = self;
+impl Options {
+    /// Runs the migration with the client that `connect` returns, and shows its report.
+    pub async fn run(
+        self,
+        format: Format,
+        connect: impl FnOnce() -> anyhow::Result<Client>,
+    ) -> anyhow::Result<outcome::Outcome> {
+        let options = self;
         // A core dump would write key material to the disk.
         twinkeep_sysmem::process::harden()?;
         let vault = options.connection.open()?;
-        let client = slow_client(context, &context.client()?);
+        let client = connect()?;
         let instance_id = lookup::instance_id(&client, &options.instance).await?;
         let request = v1::DescribeInstanceRequest { instance_id, ..Default::default() };
         let instance = client.describe_instance(request).await?.instance;
@@ -125,7 +127,7 @@ impl Migrate {
             Record::open(instance.instance_id.parse()?, &contents, has_roles, options.dry_run)?;
         let migration = Migration { vault, client, instance, contents, record, options };
         let report = Box::pin(migration.run()).await?;
-        show(context.format(), &report)?;
+        show(format, &report)?;
         Ok(outcome::Outcome::done_or_failed(report.is_complete()))
     }
 }

@@ -4,8 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Write};
 
 use serde::Serialize;
-
-use crate::ui::output::{Show, plain};
+use twinkeep_cli_base::ui::output::{Show, plain};
 
 /// Most keys that the table names for one warning. JSON names all.
 const WARNED_PATHS_MAX: usize = 5;

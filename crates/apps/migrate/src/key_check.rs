@@ -6,13 +6,13 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use serde_json::json;
+use twinkeep_cli_base::service::lookup::{NO_KEY, describe_key};
 use twinkeep_client::v1::{self, Algorithm, KeySpec};
 
 use super::Migration;
 use super::keys::{VaultKey, versions_text};
 use super::mounts::Mount;
 use super::report::{Findings, Outcome, Status};
-use crate::service::lookup::{NO_KEY, describe_key};
 
 /// The plaintext, message and derivation context of every check.
 const SAMPLE: &[u8] = b"twinkeep migrate vault";

@@ -3,9 +3,9 @@
 use serde::Deserialize;
 use serde_json::json;
 
-use crate::commands::migrate::Migration;
-use crate::commands::migrate::report::{Report, Status};
-use crate::commands::migrate::vault::Unavailable;
+use crate::Migration;
+use crate::report::{Report, Status};
+use crate::vault::Unavailable;
 
 const TOKENS: &str = "auth/token/";
 /// Most tokens that are looked up. Vault lists those of logins too.

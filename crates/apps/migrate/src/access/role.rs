@@ -9,7 +9,7 @@ use serde_json::Value;
 use twinkeep_client::v1;
 
 use super::method::{Kind, Method};
-use crate::commands::migrate::report::Findings;
+use crate::report::Findings;
 
 const TTL_S_MAX: u64 = 32 * 86_400;
 

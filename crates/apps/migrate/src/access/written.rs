@@ -5,7 +5,7 @@
 use serde_json::{Value, json};
 use twinkeep_client::v1;
 
-use crate::commands::migrate::digest;
+use crate::digest;
 
 const SEPARATOR: &str = "; written as ";
 

@@ -4,13 +4,12 @@ use std::fs;
 use std::path::Path;
 
 use anyhow::{Context as _, bail, ensure};
+use twinkeep_cli_base::ui::error::Usage;
+use twinkeep_cli_base::ui::output::shown;
 use twinkeep_files::input;
 use twinkeep_outbound::{Client, Error, Identity, trusting_or_pinning};
 use twinkeep_pki::credential::tls_key_from_pem;
 use twinkeep_pki::pem;
-
-use crate::ui::exit::Usage;
-use crate::ui::output::shown;
 
 const CA_FILES_MAX: usize = 2000;
 pub(super) const HINT: &str = "pass Vault's CA or its own certificate as --vault-cacert, and a \
