@@ -2,11 +2,7 @@
 
 #![no_main]
 
-// The CLI has no library target.
-#[allow(dead_code)]
-#[path = "../crates/apps/cli/src/commands/cluster/bootstrap/cluster_file.rs"]
-mod cluster_file;
-
+use twinkeep_ops::bootstrap::cluster_file;
 use twinkeep_orders::NodeList;
 use twinkeep_files::text::from_toml;
 

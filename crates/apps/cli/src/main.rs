@@ -190,6 +190,7 @@ enum Command {
 
 #[tokio::main]
 async fn main() -> ExitCode {
+    twinkeep_ops::user::set(&cluster::Terminal);
     let words: Vec<_> = std::env::args_os().collect();
     let invocation = match Invocation::parse(words.clone()) {
         Ok(invocation) => invocation,

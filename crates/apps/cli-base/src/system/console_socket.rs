@@ -21,6 +21,13 @@ const STOP: u8 = b'S';
 const RESPONSE_BYTES_MAX: u64 = 1024;
 const TIME_MAX: Duration = Duration::from_secs(5);
 
+/// Returns the default control socket of a named context's console.
+pub fn of_context(name: &str) -> anyhow::Result<PathBuf> {
+    let home = std::env::var_os("HOME").filter(|home| !home.is_empty());
+    let home = home.context("$HOME is not set; pass --socket")?;
+    Ok(Path::new(&home).join(format!(".cache/twinkeep/console-{name}.sock")))
+}
+
 /// A sign-in link.
 #[derive(Serialize)]
 pub struct Link {

@@ -123,7 +123,8 @@ pub fn safe_json(json: &str) -> String {
 /// A result that is only a message.
 #[derive(Debug, Serialize)]
 pub struct Said {
-    message: String,
+    /// The text.
+    pub message: String,
 }
 
 impl Show for Said {

@@ -5,7 +5,6 @@
 //! Flags override individual values of the source. A single `--endpoint` pins every call to that
 //! node.
 
-mod caller_files;
 pub(crate) mod file;
 pub(crate) mod instance;
 pub(crate) mod selection;
@@ -14,29 +13,22 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context as _, bail};
+use twinkeep_client::Client;
 use twinkeep_client::contexts::{self, Selector};
-use twinkeep_client::{BuildError, Client, Error};
 use twinkeep_dev::Layout;
-use twinkeep_pki::credential::CredentialError;
+pub(crate) use twinkeep_ops::caller_files::CallerFiles;
+use twinkeep_ops::caller_files::not_built;
+use twinkeep_ops::user::announce_approval_wait;
 
 use crate::ui::duration;
-use crate::ui::exit::{Advice, IS_DEVELOPMENT, NEW_CERTIFICATE};
+use crate::ui::exit::IS_DEVELOPMENT;
+use crate::ui::output::Format;
 pub(crate) use crate::ui::output::shell_word;
-use crate::ui::output::{Format, time};
-pub(crate) use caller_files::{CallerFiles, Unmatched};
 pub(crate) use file::Endpoint;
 use file::{Config, DEV, File};
 
 /// The default caller in a development cluster; `--as` overrides it.
 const DEV_CALLER: &str = "app";
-
-/// Tells the user which approval request a command waits for.
-pub(crate) fn announce_approval_wait(id: &str) {
-    eprintln!(
-        "twinkeep: waiting for the approvers to run `twinkeep approval approve {id}`; keep this \
-         command running"
-    );
-}
 
 /// The global options: the cluster, the caller and the output format.
 #[derive(Debug, clap::Args)]
@@ -189,33 +181,17 @@ impl Context {
         self.connect_with(None)
     }
 
-    /// Makes a client that accepts only nodes with one of these keys, and calls only `node` if it
-    /// is given.
-    pub(crate) fn pinned_client(
-        &self,
-        keys: Vec<[u8; 32]>,
-        node: Option<&str>,
-    ) -> anyhow::Result<Client> {
-        let (client, _) = self.connect_with(Some(keys))?;
-        match node {
-            Some(address) => {
-                client.at(address).with_context(|| format!("`{address}` is not a valid address"))
-            }
-            None => Ok(client),
-        }
-    }
-
     /// As [`Self::connect`]. `node_keys` replace the root certificates.
     pub(crate) fn connect_with(
         &self,
         node_keys: Option<Vec<[u8; 32]>>,
     ) -> anyhow::Result<(Client, Vec<String>)> {
-        self.build(self.overlaid(self.load(self.context.as_deref())?.1), node_keys)
+        self.build(self.effective()?, node_keys)
     }
 
     /// Creates a client without the configured credential, which may be missing or have expired.
     pub(crate) fn anonymous_client(&self) -> anyhow::Result<Client> {
-        let config = self.overlaid(self.load(self.context.as_deref())?.1);
+        let config = self.effective()?;
         Ok(self.build(Config { certificate: None, token_file: None, ..config }, None)?.0)
     }
 
@@ -263,6 +239,11 @@ impl Context {
         }
     }
 
+    /// Returns the configuration that commands use, with the flags applied.
+    pub(crate) fn effective(&self) -> anyhow::Result<Config> {
+        Ok(self.overlaid(self.load(self.context.as_deref())?.1))
+    }
+
     /// Tells whether the time for a call was chosen.
     pub(crate) fn has_timeout(&self) -> bool {
         self.timeout.is_some()
@@ -270,17 +251,12 @@ impl Context {
 
     /// Returns the file of the caller's certificate, if one is configured.
     pub(crate) fn certificate_file(&self) -> anyhow::Result<Option<PathBuf>> {
-        Ok(self.overlaid(self.load(self.context.as_deref())?.1).certificate)
-    }
-
-    /// Returns the file of the root certificates that verify the endpoints, if one is configured.
-    pub(crate) fn root_file(&self) -> anyhow::Result<Option<PathBuf>> {
-        Ok(self.overlaid(self.load(self.context.as_deref())?.1).root)
+        Ok(self.effective()?.certificate)
     }
 
     /// Returns the files of the caller's certificate and key, unless it calls with a token.
     pub(crate) fn identity_files(&self) -> anyhow::Result<Option<(PathBuf, PathBuf)>> {
-        let config = self.overlaid(self.load(self.context.as_deref())?.1);
+        let config = self.effective()?;
         Ok(config.certificate.zip(config.private_key))
     }
 
@@ -424,38 +400,9 @@ fn not_development(named_by: &str, to_do: &str) -> anyhow::Error {
     )
 }
 
-/// Says why there is no client. A certificate that is not valid now would be refused by every node,
-/// so it ends the command as that does.
-fn not_built(error: BuildError, certificate: &Path) -> anyhow::Error {
-    use CredentialError::Validity;
-    let BuildError::Identity(Validity { not_before_unix, not_after_unix, now_unix }) = error else {
-        return anyhow::Error::from(error).context("cannot create a client");
-    };
-    let (what, hint) = match now_unix > not_after_unix {
-        true => ("the caller's certificate has expired", NEW_CERTIFICATE),
-        // Nobody issues certificates for later.
-        false => (
-            "the caller's certificate is not valid yet",
-            "check this machine's clock with `date -u`",
-        ),
-    };
-    let time = |unix: u64| time(unix.saturating_mul(1000));
-    let (from, to, now) = (time(not_before_unix), time(not_after_unix), time(now_unix));
-    let error = Error::Unauthenticated(
-        format!(
-            "{} is valid from {from} to {to}, and the current time is {now}",
-            certificate.display()
-        )
-        .into(),
-    );
-    anyhow::Error::from(error).context(Advice { what, hint })
-}
-
 #[cfg(test)]
 mod tests {
     use clap::Parser as _;
-
-    use super::*;
 
     #[test]
     fn next_command_is_printed_with_the_options_that_chose_cluster_and_caller() {
@@ -473,28 +420,5 @@ mod tests {
             options("twinkeep access list --endpoint a=127.0.0.1:1 --root r.pem"),
             " --root r.pem --endpoint a=127.0.0.1:1"
         );
-    }
-
-    #[test]
-    fn certificate_outside_its_validity_is_reported_with_readable_times() {
-        for (now_unix, what, now, hint) in [
-            (1_800_000_001, "has expired", "2027-01-15T08:00:01Z", "issue-certificate"),
-            (1_799_989_999, "is not valid yet", "2027-01-15T05:13:19Z", "this machine's clock"),
-        ] {
-            let (not_before_unix, not_after_unix) = (1_799_990_000, 1_800_000_000);
-            let error = CredentialError::Validity { not_before_unix, not_after_unix, now_unix };
-            let error = not_built(BuildError::Identity(error), Path::new("prod/app.pem"));
-            // Nodes would say that they do not know the caller.
-            assert!(matches!(error.downcast_ref(), Some(Error::Unauthenticated(_))), "{error:#}");
-            let expected = format!(
-                "the caller's certificate {what}: prod/app.pem is valid from 2027-01-15T05:13:20Z \
-                 to 2027-01-15T08:00:00Z, and the current time is {now}"
-            );
-            assert_eq!(format!("{error:#}"), expected);
-            let advice = error.downcast_ref::<Advice>().unwrap();
-            assert!(advice.hint.contains(hint), "{}", advice.hint);
-        }
-        let other = not_built(BuildError::NoEndpoint, Path::new(""));
-        assert!(format!("{other:#}").starts_with("cannot create a client: "), "{other:#}");
     }
 }

@@ -1,8 +1,9 @@
 //! The contexts that the console switches between.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use anyhow::{Context as _, ensure};
+use twinkeep_cli_base::system::console_socket;
 use twinkeep_client::Builder;
 use twinkeep_dev::CONSOLE_SOCKET;
 
@@ -58,13 +59,6 @@ impl Context {
             Some(Source::Named(name)) => name,
             None => DEFAULT.to_owned(),
         };
-        console_socket_of(&name)
+        console_socket::of_context(&name)
     }
-}
-
-/// Returns the default control socket of a named context's console.
-pub(crate) fn console_socket_of(name: &str) -> anyhow::Result<PathBuf> {
-    let home = std::env::var_os("HOME").filter(|home| !home.is_empty());
-    let home = home.context("$HOME is not set; pass --socket")?;
-    Ok(Path::new(&home).join(format!(".cache/twinkeep/console-{name}.sock")))
 }

@@ -360,7 +360,7 @@ impl Revoke {
 
 impl Issue {
     async fn run(self, client: &Client, issuer: &Context) -> anyhow::Result<Issued> {
-        let (endpoints, options) = (issuer.endpoints()?, issuer.options());
+        let (endpoints, options) = (issuer.effective()?.endpoints, issuer.options());
         private_folder(&self.out)?;
         let file = |ending: &str| self.out.join(format!("{}.{ending}", self.caller));
         let (certificate, root) = (file("pem"), self.out.join("endpoint-root.pem"));

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use anyhow::ensure;
-use twinkeep_client::{Client, Error, v1};
+use twinkeep_client::{Client, v1};
 
 use super::bucket::Credential;
 use super::status::Status;
@@ -12,7 +12,7 @@ use crate::context::Context;
 use crate::service::overwrite;
 use crate::ui::exit::Usage;
 use crate::ui::names::Named as _;
-use crate::ui::output::{plain, said, show};
+use crate::ui::output::{said, show};
 
 /// How long a test write or a flush may take, unless `--timeout` says otherwise.
 const BUCKET_CALL: Duration = Duration::from_secs(60);
@@ -190,51 +190,4 @@ pub(super) async fn flush(context: &Context, client: &Client, scope: &Scope) -> 
     show(context.format(), &status)?;
     ensure!(status.is_delivered(None), "not every node has delivered its records; see above");
     Ok(())
-}
-
-/// Flushes a node's audit records before its removal. Fails if the node responds but cannot deliver
-/// them.
-pub(crate) async fn flush_before_removal(
-    slow: impl Fn(&Client) -> Client,
-    client: &Client,
-    member: &v1::Member,
-) -> anyhow::Result<()> {
-    let described = client.describe_audit(v1::DescribeAuditRequest::default()).await;
-    let has_destinations = described.is_ok_and(|described| !described.destinations.is_empty());
-    let node = member.placement.as_ref().and_then(|place| client.at(&place.client_address));
-    let Some(node) = node.filter(|_| has_destinations && member.role() == v1::NodeRole::Data)
-    else {
-        return Ok(());
-    };
-    let id = member.node_id;
-    let flush = async {
-        // A node that is gone must not hold up its removal for a minute.
-        node.any_state()
-            .with_deadline(Duration::from_secs(3))
-            .describe_audit(v1::DescribeAuditRequest::default())
-            .await?;
-        slow(&node).any_state().flush_audit(v1::FlushAuditRequest::default()).await
-    };
-    match flush.await {
-        Ok(flushed) => {
-            let failure = flushed.destinations.iter().find_map(|one| {
-                Some((&one.bucket, &one.progress.as_ref()?.error))
-                    .filter(|(_, error)| !error.is_empty())
-            });
-            let Some((bucket, error)) = failure else { return Ok(()) };
-            let remedy = "fix that, or add --skip-audit-flush and keep the node's data directory";
-            Err(Error::Precondition(format!(
-                "node {id} has audit records that it cannot deliver to {bucket}: {error}; {remedy}"
-            ).into())
-            .into())
-        }
-        Err(error) => {
-            eprintln!(
-                "twinkeep: node {id} did not flush its audit records ({}); any undelivered ones \
-                 are only on its disk",
-                plain(&error.to_string())
-            );
-            Ok(())
-        }
-    }
 }

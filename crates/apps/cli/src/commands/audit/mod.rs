@@ -11,7 +11,6 @@ mod tail;
 pub(crate) mod values;
 mod verify;
 
-pub(crate) use self::delivery::flush_before_removal;
 use self::delivery::{Disable, Enable, Scope};
 pub(crate) use self::verify::read_keys;
 use crate::context::Context;

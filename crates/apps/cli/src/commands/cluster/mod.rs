@@ -10,10 +10,12 @@ mod health;
 mod hsm_seal;
 mod members;
 mod names;
+mod procedures;
 mod rate_limits;
 mod replication;
 mod root;
 mod rotate_ca;
+mod setup;
 mod snapshot;
 mod status;
 mod timing;
@@ -24,6 +26,7 @@ mod zones;
 
 use twinkeep_client::{Client, v1};
 use twinkeep_doctor::verdict::Severity;
+use twinkeep_ops::members::{flush_before_removal, removal_advice};
 
 use self::admission::{Admit, Order};
 use crate::context::Context;
@@ -32,10 +35,11 @@ use crate::service::idempotent;
 use crate::ui::exit::Usage;
 use crate::ui::outcome::Outcome;
 use crate::ui::output::show;
-pub(crate) use bootstrap::setup::Setup;
 pub(crate) use doctor::{Doctor, overview};
 use members::{Members, zones_with_half_of_the_votes};
+pub(crate) use procedures::Terminal;
 pub(crate) use root::ChangeOperators;
+pub(crate) use setup::Setup;
 pub(crate) use snapshot::Snapshot;
 use status::Status;
 pub(crate) use zones::Zones;
@@ -168,7 +172,7 @@ impl Online {
                     before.iter().find(|member| member.node_id == node_id && !skip_audit_flush)
                 {
                     let slow = |node: &Client| slow_client(context, node);
-                    crate::commands::audit::flush_before_removal(slow, &client, member).await?;
+                    flush_before_removal(slow, &client, member).await?;
                 }
                 let request = v1::RemoveNodeRequest { node_id, ..Default::default() };
                 let members = idempotent::send(|| client.remove_node(request)).await?.members;
@@ -200,53 +204,5 @@ fn warn_of_zones_with_half_the_votes(members: &[v1::Member]) {
             "zone {zone} now has half of the votes, so its loss would stop writes; add a voter or \
              a witness outside it"
         );
-    }
-}
-
-/// Returns the next steps after a removal, which depend on whether the node held keys.
-fn removal_advice(node_id: u64, members: &[v1::Member]) -> String {
-    const DATA_NODE_ADVICE: &str = "\
-        If the node may still be running, stop it: while partitioned, it uses keys based on its \
-        last known state. The cluster cannot confirm that it has stopped, so revocations wait \
-        until its grace period ends. The node had the plaintext keys of software instances: \
-        wipe its disk, and if it may have been compromised, see `twinkeep cluster rotate-root \
-        --compromised`.";
-    match members.iter().find(|member| member.node_id == node_id).map(v1::Member::role) {
-        // The first response, with its advice, may have been lost. The node's role is no longer
-        // known.
-        None => format!(
-            "node {node_id} was already removed. If it was a witness, wipe its disk and admit a \
-             replacement. The following applies to a data node. {DATA_NODE_ADVICE}"
-        ),
-        Some(v1::NodeRole::Witness) => format!(
-            "node {node_id} was removed. A witness stores ciphertext and no keys. Wipe its disk \
-             anyway, and admit a replacement: without a witness, the loss of a zone stops writes."
-        ),
-        Some(_) => format!("node {node_id} was removed. {DATA_NODE_ADVICE}"),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn member(node_id: u64, role: v1::NodeRole) -> v1::Member {
-        v1::Member { node_id, role: role.into(), ..Default::default() }
-    }
-
-    #[test]
-    fn witness_is_not_reported_to_have_held_keys() {
-        let members = [member(1, v1::NodeRole::Data), member(5, v1::NodeRole::Witness)];
-        assert!(removal_advice(1, &members).contains("had the plaintext keys"));
-        assert!(removal_advice(5, &members).contains("no key"));
-    }
-
-    #[test]
-    fn second_removal_repeats_all_advice_of_the_first() {
-        let first = removal_advice(1, &[member(1, v1::NodeRole::Data)]);
-        let advice = first.strip_prefix("node 1 was removed. ").unwrap();
-        let second = removal_advice(1, &[]);
-        assert!(second.ends_with(advice), "{second}");
-        assert!(second.contains("If it was a witness"), "{second}");
     }
 }

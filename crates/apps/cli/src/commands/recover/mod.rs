@@ -6,7 +6,6 @@
 mod admin;
 mod keep_serving;
 mod plan;
-mod statement;
 
 use std::ffi::OsString;
 use std::io;

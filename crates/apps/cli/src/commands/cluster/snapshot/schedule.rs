@@ -1,24 +1,17 @@
 //! `twinkeep backup schedule …`.
 
-use std::time::Duration;
-
-use anyhow::ensure;
-use tokio::time::{Instant, sleep};
 use twinkeep_cli_base::view::schedule::{ScheduleView, Shown, history_s};
 use twinkeep_client::{Client, v1};
 use twinkeep_core::backup::Plan;
 use twinkeep_core::defaults;
+use twinkeep_ops::schedule::{TEST_CALL, test};
 
 use crate::commands::audit::bucket::Credential;
 use crate::commands::audit::values;
 use crate::context::Context;
 use crate::ui::exit::Usage;
 use crate::ui::outcome::Outcome;
-use crate::ui::output::{plain, said, show};
-
-/// How long a call that tests the bucket may take, unless `--timeout` says otherwise.
-pub(crate) const TEST_CALL: Duration = Duration::from_secs(15);
-const TEST_PAUSE: Duration = Duration::from_millis(500);
+use crate::ui::output::{said, show};
 
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum Schedule {
@@ -134,51 +127,6 @@ impl Set {
         }
         Ok(Outcome::done_or_pending(untested.is_empty()))
     }
-}
-
-/// Sets the schedule only once every data node has tested the bucket.
-pub(crate) async fn test_and_set(
-    client: &Client,
-    request: v1::SetSnapshotScheduleRequest,
-) -> anyhow::Result<()> {
-    let patient = |client: Client| client.with_deadline(TEST_CALL);
-    // A node that has just been started or unsealed may need a moment.
-    let deadline = Instant::now() + TEST_CALL;
-    while let Some(node) = test(client, &request, patient).await?.pop() {
-        ensure!(Instant::now() < deadline, "{node}. The schedule was not changed");
-        sleep(TEST_PAUSE).await;
-    }
-    patient(client.clone()).set_snapshot_schedule(request).await?;
-    Ok(())
-}
-
-/// Tests the bucket from every data node, and describes those that ran no test. `patient` gives
-/// each call its deadline.
-async fn test(
-    client: &Client,
-    request: &v1::SetSnapshotScheduleRequest,
-    patient: impl Fn(Client) -> Client + Copy,
-) -> anyhow::Result<Vec<String>> {
-    // Any data node may become the leader, so a missing allow-list entry must show now and not
-    // during a zone loss.
-    let test = &v1::SetSnapshotScheduleRequest { validate_only: true, ..request.clone() };
-    let test =
-        |node: Client| async move { patient(node).set_snapshot_schedule(test.clone()).await };
-    let mut untested = Vec::new();
-    for (v1::Endpoint { node_id, .. }, result) in client.at_every_node(test).await? {
-        match result {
-            Ok(_) => {}
-            Err(error) if error.reason() == Some(v1::ErrorReason::BucketRejected) => {
-                return Err(anyhow::Error::new(error).context(format!(
-                    "node {node_id} cannot use the bucket, and the schedule was not changed"
-                )));
-            }
-            Err(error) => {
-                untested.push(plain(&format!("node {node_id} did not test the bucket: {error}")))
-            }
-        }
-    }
-    Ok(untested)
 }
 
 /// Refuses to shorten the history: `--interval 1m` would replace a month of backups within half an

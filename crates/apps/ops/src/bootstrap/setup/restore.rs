@@ -1,0 +1,347 @@
+//! `twinkeep setup --restore`: adapts the saved cluster file to this host, and runs bootstrap's
+//! restore on it. The rest of setup then treats the host like any that it has set up.
+
+use std::fs::File;
+use std::path::{Path, PathBuf, absolute};
+
+use anyhow::{Context as _, ensure};
+use ipnet::IpNet;
+use toml_edit::{Array, DocumentMut, Item, Table, value};
+use twinkeep_cli_base::service::admission::LIFETIME_S;
+use twinkeep_cli_base::ui::error::Usage;
+use twinkeep_cli_base::ui::output::shown;
+use twinkeep_delivery::{Access, BucketUrl};
+use twinkeep_files::input;
+use twinkeep_sysmem::draft::open_folder;
+
+use super::super::cluster_file::ClusterFile;
+use super::super::output_dir::OutputDir;
+use super::super::restore::{
+    Keys, Outcome, RestoreFlags, Restored, is_finished, later_writes, responding,
+};
+use super::super::{Bootstrap, local};
+use super::address::Address;
+use super::layout::Layout;
+use super::{
+    CLUSTER_FILE, COMPLETE, NODE, OUTPUT, Setup, WAIT_MAX, backup, endpoints, first_use, own_node,
+    recovery, replaced,
+};
+use crate::context::Context;
+use crate::work_dir::{WorkDir, signature_files};
+
+impl Setup {
+    /// Restores this host from the `saved` recovery files. Returns `None` if it has to wait, and
+    /// has printed for whom.
+    pub(super) async fn restore(
+        &self,
+        context: &impl Context,
+        layout: &Layout,
+        saved: &Path,
+    ) -> anyhow::Result<Option<Restored>> {
+        let outcome = match Box::pin(self.restore_host(context, layout, saved)).await {
+            Ok(Ok(restored)) => return Ok(Some(restored)),
+            Ok(Err(outcome)) => outcome,
+            Err(error) => Outcome::Waiting(error.downcast()?),
+        };
+        context.show(&outcome).map(|()| None)
+    }
+
+    async fn restore_host(
+        &self,
+        context: &dyn Context,
+        layout: &Layout,
+        saved: &Path,
+    ) -> anyhow::Result<Result<Restored, Outcome>> {
+        let has = |name: &str| layout.setup.join(OUTPUT).join(name).exists();
+        let is_restoring = has(OutputDir::RESTORING);
+        // A container keeps its command, but perhaps not the mounts with the keys.
+        if self.foreground && layout.has_node() && has(OutputDir::RESTORE_OPTIONS) && !is_restoring
+        {
+            let used = input::text(layout.setup.join(OUTPUT).join(OutputDir::RESTORE_OPTIONS))?;
+            self.restore_flags.check_selection(&used)?;
+            let out = OutputDir::open(layout.setup.join(OUTPUT))?;
+            let source = || backup::without_asking(self.bucket.clone(), self.credential.clone());
+            Box::pin(later_writes::check(&out, source)).await?;
+            say!("the node is already restored; starting it with its saved settings");
+            return Err(layout.exec_node());
+        }
+        layout.check(false)?;
+        first_use::check_context(context, &layout.setup.join(OUTPUT))?;
+        let source = backup::source(self.bucket.clone(), self.credential.clone())?;
+        let dir = layout.open()?;
+        if layout.has_node() && !is_restoring {
+            let out = OutputDir::open(dir.path(OUTPUT))?;
+            ensure!(
+                is_finished(&out, &self.restore_flags, &source).await?,
+                "this host already has a node; to replace it with the backup, stop it and move its \
+                 data directory away"
+            );
+            return Restored::read(&out, true).map(Ok);
+        }
+        let saved = Saved::find(saved)?;
+        let flags = saved.add_to(self.restore_flags.clone())?;
+        let mut adopted = None;
+        if !layout.has_node() {
+            adopted = Box::pin(self.prepare_host(layout, &dir, &saved, &flags, &source)).await?;
+        }
+        let path = dir.path(CLUSTER_FILE);
+        let cluster = ClusterFile::parse(&dir.read(CLUSTER_FILE)?.unwrap_or_default())
+            .with_context(|| format!("{} is not valid", shown(&path)))?;
+        let out = OutputDir::open(dir.path(OUTPUT))?;
+        let bootstrap = Bootstrap {
+            lifetime: LIFETIME_S,
+            wait: WAIT_MAX.as_secs(),
+            is_setup: true,
+            file: path,
+            bucket: self.bucket.clone(),
+            restore: flags,
+            ..Bootstrap::default()
+        };
+        let outcome = bootstrap.restore(context, &cluster, &out, &source).await;
+        drop(adopted);
+        Ok(match outcome? {
+            Outcome::Bootstrapped { restore: Some(restored), .. } => {
+                first_use::save_context(context, &out, endpoints(&cluster), false)?;
+                Ok(restored)
+            }
+            waiting => Err(waiting),
+        })
+    }
+
+    /// Writes the cluster file, and sets the files of an earlier node aside.
+    async fn prepare_host<'a>(
+        &self,
+        layout: &'a Layout,
+        dir: &WorkDir,
+        saved: &Saved,
+        flags: &RestoreFlags,
+        source: &Access,
+    ) -> anyhow::Result<Option<Adopted<'a>>> {
+        ensure!(
+            !flags.bundles.is_empty(),
+            Usage(format!(
+                "--restore: {} has no {}; give your copy of /etc/twinkeep/setup, or add --bundle",
+                shown(&saved.recovery),
+                OutputDir::BUNDLE
+            ))
+        );
+        self.check_credential_is_protected(layout)?;
+        let keys = flags.keys()?;
+        if let BucketUrl::Directory(path) = &source.url {
+            let cluster = keys.bundles[0].cluster.to_string();
+            ensure!(
+                path.join("snapshots").join(&cluster).is_dir(),
+                "--backup: {} has no snapshots of cluster {cluster}; copy or mount it there",
+                shown(path)
+            );
+        }
+        // A node that was started without its data is waiting for `init`, and has the ports.
+        if layout.socket().exists()
+            && let Some(Ok(own)) = dir.read(CLUSTER_FILE)?.as_deref().map(ClusterFile::parse)
+        {
+            layout.stop(&own)?;
+        }
+        let text = self.cluster_file(layout, saved, &keys, flags)?;
+        let adopted = Adopted::take(layout, source, saved, flags).await?;
+        let text = backup::allow(&text, source, layout).await.context("--backup")?;
+        ClusterFile::parse(&text).context("the saved cluster file does not suit this host")?;
+
+        let out = dir.path(OUTPUT);
+        let has_earlier =
+            out.join(OutputDir::CLUSTER_ID).exists() && !out.join(OutputDir::RESTORING).exists();
+        let copy = has_earlier.then(|| replaced::set_aside(dir)).transpose()?;
+        let out = OutputDir::open(out)?;
+        out.write(&out.path(OutputDir::RESTORING), "")?;
+        if let Some((copy, own)) = copy.zip(dir.read(CLUSTER_FILE)?)
+            && own != text
+            && Some(own) != saved.read(CLUSTER_FILE)?
+        {
+            let item = format!(
+                "This host's earlier cluster file, {}, differs from the saved one. Copy the \
+                 settings that you need, such as outbound.allow, to {}, and run setup again.",
+                shown(&copy),
+                shown(&dir.path(CLUSTER_FILE))
+            );
+            Restored::note(&out, &item)?;
+        }
+        for name in replaced::PORTABLE {
+            if let Some(text) = saved.read(name)? {
+                dir.write(&dir.path(name), &text)?;
+            }
+        }
+        dir.write(&dir.path(CLUSTER_FILE), &text)?;
+        // No later run may create the first key, or grant the admin's first roles again.
+        dir.write(&dir.path(COMPLETE), "")?;
+        Ok(adopted)
+    }
+
+    /// Returns the saved cluster file with this host's address, paths and way to run the node.
+    fn cluster_file(
+        &self,
+        layout: &Layout,
+        saved: &Saved,
+        keys: &Keys,
+        flags: &RestoreFlags,
+    ) -> anyhow::Result<String> {
+        let text = saved.read(CLUSTER_FILE)?;
+        let name = shown(&saved.setup.join(CLUSTER_FILE));
+        let old = text.as_deref().map(ClusterFile::parse).transpose();
+        let old = old.with_context(|| format!("{name} is not valid"))?;
+        ensure!(
+            old.as_ref().is_none_or(|old| old.nodes.len() == 1),
+            "{name} has several nodes; restore them with `twinkeep cluster bootstrap --restore`"
+        );
+        let address = self.new_address(old.as_ref())?;
+        let fresh =
+            layout.cluster_file(&address, &Default::default(), self.allow_credential_on_disk);
+        let fresh: DocumentMut = fresh.parse()?;
+        let mut file = match &text {
+            // The parser's error would quote the file.
+            Some(text) => text.replace("\r\n", "\n").parse().ok().context("it is not TOML")?,
+            None => with_operators(fresh.clone(), keys),
+        };
+        file.remove("hosts");
+        if let Some(hosts) = fresh.get("hosts") {
+            file["hosts"] = hosts.clone();
+        }
+        for key in ["credential", "create-credential", "allow-credential-on-disk"] {
+            if let Some(setting) = fresh["unseal"].get(key) {
+                file["unseal"][key] = setting.clone();
+            } else if let Some(unseal) = file["unseal"].as_table_like_mut() {
+                unseal.remove(key);
+            }
+        }
+        let zone = file["nodes"][NODE]["zone"].as_str().unwrap_or_default().to_owned();
+        file["zones"][&zone]["cidr"] = value(address.cidr.to_string());
+        // The restored network has the old name with the old range, and would ignore the new range.
+        let is_apart = |old: IpNet| !old.contains(&address.cidr) && !address.cidr.contains(&old);
+        if old.is_some_and(|old| is_apart(old.cidr(&zone))) {
+            let range = address.cidr.trunc().to_string().replace(['.', ':', '/'], "-");
+            file["zones"][&zone]["vswitch"] = value(format!("vsw-{range}"));
+        }
+        let node = &mut file["nodes"][NODE];
+        (node["address"], node["local"]) = (value(&address.host), value(true));
+        let files = flags.identities.iter().map(absolute).collect::<Result<Vec<_>, _>>()?;
+        let files: Array = files.iter().map(|path| path.to_string_lossy().into_owned()).collect();
+        node["config"]["doctor"]["operator-key-files"] = value(files);
+        // These depend on whether the address is public, and on its IP version.
+        for (table, section, port) in [("config", "metrics", 7102), ("data-config", "https", 7103)]
+        {
+            let current =
+                file.get(table).and_then(|one| one.get(section)?.get("address")?.as_str());
+            let generated = [format!("{{address}}:{port}"), format!("[{{address}}]:{port}")];
+            if generated.iter().any(|text| current == Some(text)) {
+                file[table][section]["address"] = fresh[table][section]["address"].clone();
+            }
+        }
+        Ok(file.to_string())
+    }
+
+    /// Keeps the saved address and range where they fit this host.
+    fn new_address(&self, old: Option<&ClusterFile>) -> anyhow::Result<Address> {
+        let Some(old) = old else { return Address::choose(self.address.clone(), self.cidr) };
+        let node = own_node(old)?;
+        let (kept, range) = (local::is_own(&node.address)?, old.cidr(&node.zone));
+        let host = self.address.clone().or_else(|| kept.then(|| node.address.clone()));
+        let is_same = host.as_ref() == Some(&node.address) && node.host_name().is_none();
+        let mut address = Address::choose(host, self.cidr.or(is_same.then_some(range)))?;
+        if self.cidr.is_none() && range.contains(&address.ip) {
+            address.cidr = range;
+        }
+        Ok(address)
+    }
+}
+
+/// A backup directory that was given to the node's user, who must be able to read it for the
+/// restore. Its owner gets it back unless a node has been restored.
+struct Adopted<'a> {
+    layout: &'a Layout,
+    /// Opened once, because its owner may be able to replace its path with a link.
+    directory: File,
+    owner: String,
+}
+
+impl<'a> Adopted<'a> {
+    /// Refuses while the old host runs: on a shared mount, a new owner would stop its backup.
+    async fn take(
+        layout: &'a Layout,
+        source: &Access,
+        saved: &Saved,
+        flags: &RestoreFlags,
+    ) -> anyhow::Result<Option<Self>> {
+        let BucketUrl::Directory(path) = &source.url else { return Ok(None) };
+        // Later checks name a directory that is missing, or behind another user's link.
+        let Ok(directory) = open_folder(path).map(File::from) else { return Ok(None) };
+        let Some(owner) = layout.foreign_owner(&directory) else { return Ok(None) };
+        if let Some(text) = saved.read(CLUSTER_FILE)? {
+            let address = own_node(&ClusterFile::parse(&text)?)?.client_address();
+            let found = tokio::net::lookup_host(address).await.into_iter().flatten();
+            let open = responding(found.filter(|one| !flags.reused_addresses.contains(&one.ip())));
+            let open = open.await;
+            ensure!(
+                open.is_empty(),
+                "nothing was restored: an old node still responds at {}. Stop it permanently. If \
+                 another service now has that address, pass --reused-address IP",
+                open.join(", ")
+            );
+        }
+        layout.give_backup(&directory, None);
+        Ok(Some(Self { layout, directory, owner }))
+    }
+}
+
+impl Drop for Adopted<'_> {
+    fn drop(&mut self) {
+        if !self.layout.has_node() {
+            self.layout.give_backup(&self.directory, Some(&self.owner));
+        }
+    }
+}
+
+/// Takes the operators from the recovery bundle and their keys, if no cluster file was saved.
+fn with_operators(mut file: DocumentMut, keys: &Keys) -> DocumentMut {
+    let operators = keys.bundles[0].shares.iter().filter_map(|share| {
+        let identity = keys.identities.iter().find(|one| one.recipient() == share.recipient)?;
+        Some((share.operator.to_string(), identity.public_key().to_string()))
+    });
+    file["operators"] = Item::Table(operators.collect::<Table>());
+    file
+}
+
+/// A copy of setup's directory, or of only its `recovery` directory.
+struct Saved {
+    setup: PathBuf,
+    recovery: PathBuf,
+}
+
+impl Saved {
+    fn find(given: &Path) -> anyhow::Result<Self> {
+        let given = absolute(given)?;
+        ensure!(given.is_dir(), Usage(format!("--restore: {} is not a directory", shown(&given))));
+        let (inner, parent) = (given.join(recovery::FOLDER), given.parent().unwrap_or(&given));
+        let is_inner = given.ends_with(recovery::FOLDER) && !given.join(CLUSTER_FILE).exists();
+        Ok(match inner.is_dir() {
+            true => Self { setup: given, recovery: inner },
+            false if is_inner => Self { setup: parent.to_owned(), recovery: given },
+            false => Self { setup: given.clone(), recovery: given },
+        })
+    }
+
+    fn read(&self, name: &str) -> anyhow::Result<Option<String>> {
+        let path = self.setup.join(name);
+        let text = path.exists().then(|| input::text(&path)).transpose();
+        text.with_context(|| format!("cannot read {}", shown(&path)))
+    }
+
+    /// Adds the bundles, operator keys and shares in the directory to those of the flags.
+    fn add_to(&self, mut flags: RestoreFlags) -> anyhow::Result<RestoreFlags> {
+        flags.bundles.extend(recovery::bundles(&self.recovery)?);
+        let is_key = |path: &PathBuf| path.extension().is_some_and(|end| end == "age");
+        flags.identities.extend(signature_files(&self.recovery)?.into_iter().filter(is_key));
+        let shares = self.recovery.join(OutputDir::SHARES);
+        if shares.is_dir() {
+            flags.shares.extend(signature_files(&shares)?);
+        }
+        Ok(flags)
+    }
+}
