@@ -15,8 +15,8 @@ use twinkeep_orders::NodeList;
 
 use super::approvals::Approvals;
 use super::host::{Host, retry};
-use super::plan::{Step, Voters};
 use super::prepare::Prepared;
+use super::voters::{Step, Voters};
 use crate::context::{Context, shell_word};
 use crate::members::{flush_before_removal, removal_advice};
 

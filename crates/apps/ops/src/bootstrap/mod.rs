@@ -18,7 +18,6 @@ mod lock;
 mod membership;
 mod operators;
 mod output_dir;
-mod plan;
 mod prepare;
 mod reconfigure;
 mod report;
@@ -27,6 +26,7 @@ mod settings;
 pub mod setup;
 #[cfg(test)]
 mod tests;
+mod voters;
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -44,10 +44,10 @@ use self::cluster_file::ClusterFile;
 pub use self::lock::LockFlags;
 use self::membership::wait_until_serving;
 use self::output_dir::OutputDir;
-use self::plan::Step;
 use self::prepare::Prepared;
 use self::report::{Configured, PendingChange, Report, Waiting};
 pub use self::restore::RestoreFlags;
+use self::voters::Step;
 use crate::bucket::Credential;
 use crate::context::{Context, Endpoint, Unmatched, announce_approval_wait};
 
