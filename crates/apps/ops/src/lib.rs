@@ -20,7 +20,10 @@ pub mod bucket;
 pub mod ca;
 pub mod caller_files;
 pub mod context;
+#[cfg(test)]
+mod faults;
 pub mod members;
+mod procedure;
 pub mod recovery;
 pub mod root;
 pub mod schedule;

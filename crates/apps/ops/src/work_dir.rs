@@ -37,6 +37,10 @@ impl WorkDir {
             || self.path.read_dir()?.next().is_none())
     }
 
+    pub(crate) fn root(&self) -> &Path {
+        &self.path
+    }
+
     pub(crate) fn path(&self, name: &str) -> PathBuf {
         self.path.join(name)
     }

@@ -35,7 +35,7 @@ pub(super) fn node_list(
             let order = AdmissionOrder {
                 cluster: status.cluster_id.parse()?,
                 incarnation: Incarnation::new(status.incarnation)?,
-                spki_sha256: *key_digest,
+                spki_sha256: key_digest.context("the node's key was not read")?,
                 role: host.node.role(),
                 zone: host.node.zone.parse()?,
                 expires_ms,

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, bail, ensure};
 use toml::Value;
+use twinkeep_cli_base::service::status::from_leader;
 use twinkeep_cli_base::ui::error::Usage;
 use twinkeep_cli_base::view::schedule::ScheduleView;
 use twinkeep_client::{Client, v1};
@@ -13,13 +14,18 @@ use twinkeep_delivery::{Access, BucketUrl};
 
 use super::cluster_file::ClusterFile;
 use super::host::retry;
-use super::output_dir::OutputDir;
+use super::output_dir::{Files, OutputDir};
+use super::plan::{Facts, Goal, Start};
 use super::settings;
 use crate::bucket::Credential;
 use crate::schedule::test_and_set;
 
 /// The location that means no backup.
 pub(super) const NONE: &str = "none";
+
+const UNUSED_CREDENTIAL: &str = "--access-key-id: the cluster file's backup is not a bucket that \
+                                 the cluster uses; omit the credential, or use `twinkeep backup \
+                                 schedule set`";
 
 /// Parses a directory or a bucket's URL. Returns `None` for [`NONE`].
 pub(super) fn parse(location: &str) -> Result<Option<BucketUrl>, String> {
@@ -62,56 +68,95 @@ pub(super) fn check(cluster: &ClusterFile, is_new: bool) -> anyhow::Result<Optio
     Ok(url)
 }
 
-/// Refuses a bucket without a credential.
-pub(super) fn check_credential(url: &BucketUrl, credential: &Credential) -> Result<(), Usage> {
-    if matches!(url, BucketUrl::Remote(_)) && credential.access_key_id.is_none() {
-        let text = "the cluster file's backup needs `--access-key-id ID --secret-file FILE`";
-        return Err(Usage(text.to_owned()));
+/// Refuses a bucket without a credential, and a directory with one.
+pub(super) fn check_credential(url: &BucketUrl, has_credential: bool) -> Result<(), Usage> {
+    let missing = "the cluster file's backup needs `--access-key-id ID --secret-file FILE`";
+    match (url, has_credential) {
+        (BucketUrl::Remote(_), false) => Err(Usage(missing.to_owned())),
+        (BucketUrl::Directory(_), true) => Err(Usage(UNUSED_CREDENTIAL.to_owned())),
+        _ => Ok(()),
     }
-    Ok(())
 }
 
-/// Applies the cluster file's `backup` if it has changed since the last run. A schedule that an
-/// operator has changed in the meantime therefore stays, and only gets a given credential.
+/// What the cluster file's `backup` needs.
+pub(super) enum Action {
+    /// Only the output directory lacks it.
+    Record,
+    Disable,
+    Set(BucketUrl),
+    /// An interrupted run has set it.
+    Await,
+    /// The bucket stays, and gets the given credential.
+    NewCredential,
+}
+
+/// Acts on the cluster file's `backup` only if it has changed since the last run. A schedule that
+/// an operator has changed in the meantime therefore stays, and only gets a given credential.
+pub(super) fn plan(
+    goal: &Goal<'_>,
+    files: &Files,
+    status: &v1::GetStatusResponse,
+) -> anyhow::Result<Option<Action>> {
+    let Some(location) = &goal.cluster.backup else { return Ok(None) };
+    let (is_applied, has_credential) =
+        (files.backup.as_ref() == Some(location), goal.credential.is_some());
+    if is_applied && !has_credential {
+        return Ok(None);
+    }
+    let (url, schedule) = (check(goal.cluster, false)?, status.snapshot_schedule.as_ref());
+    let is_set = url
+        .as_ref()
+        .zip(schedule)
+        .is_some_and(|(url, one)| one.bucket == url.to_string() && !one.paused);
+    Ok(Some(match url {
+        // The restore resumes the backup that it has read, and a later run must not move that.
+        _ if matches!(goal.start, Start::Restore(..)) => Action::Record,
+        _ if is_applied => {
+            ensure!(is_set, Usage(UNUSED_CREDENTIAL.to_owned()));
+            Action::NewCredential
+        }
+        None if schedule.is_none() => Action::Disable,
+        None => {
+            ensure!(
+                files.backup.is_none(),
+                "the cluster file has `backup = \"{NONE}\"`, but the cluster has a backup; to stop \
+                 it, run `twinkeep backup schedule disable`"
+            );
+            Action::Record
+        }
+        Some(_) if is_set && !has_credential => Action::Await,
+        Some(url) => {
+            check_credential(&url, has_credential)?;
+            Action::Set(url)
+        }
+    }))
+}
+
 pub(super) async fn apply(
     ops: &Client,
-    cluster: &ClusterFile,
+    goal: &Goal<'_>,
+    facts: &Facts<'_>,
     out: &OutputDir,
-    credential: &Credential,
     wait: Duration,
 ) -> anyhow::Result<()> {
-    let Some(location) = &cluster.backup else { return Ok(()) };
-    let applied = out.read(OutputDir::BACKUP)?;
-    let is_applied = applied.as_ref() == Some(location);
-    if is_applied && credential.access_key_id.is_none() {
+    // The run may have taken long, and an operator may have set a schedule since.
+    let status = from_leader(ops, false).await?;
+    let (Some(action), Some(location)) = (plan(goal, &facts.files, &status)?, &goal.cluster.backup)
+    else {
         return Ok(());
-    }
-    let schedule = ops.get_snapshot_schedule(Default::default()).await?.schedule;
-    if is_applied {
-        let url = check(cluster, false)?.filter(|url| matches!(url, BucketUrl::Remote(_)));
-        let url = url.map(|url| url.to_string());
-        let url = url.filter(|url| schedule.is_some_and(|one| one.bucket == *url && !one.paused));
-        let text = "--access-key-id: the cluster file's backup is not a bucket that the cluster \
-                    uses; omit the credential, or use `twinkeep backup schedule set`";
-        let access = credential.clone().read(&url.ok_or_else(|| Usage(text.to_owned()))?)?;
-        let request = v1::SetSnapshotScheduleRequest { continuous: None, ..request(&access) };
-        return test_and_set(ops, request).await;
-    }
-    match (check(cluster, false)?, schedule) {
-        (None, None) => drop(ops.disable_snapshot_schedule(Default::default()).await?),
-        (None, Some(_)) => ensure!(
-            applied.is_none(),
-            "the cluster file has `backup = \"{NONE}\"`, but the cluster has a backup; to stop \
-             it, run `twinkeep backup schedule disable`"
-        ),
-        (Some(url), schedule) => {
-            let is_set = schedule.is_some_and(|one| one.bucket == url.to_string() && !one.paused);
-            if !is_set || credential.access_key_id.is_some() {
-                check_credential(&url, credential)?;
-                set(ops, &credential.clone().read(&url.to_string())?).await?;
-            }
+    };
+    match (action, goal.credential) {
+        (Action::Record, _) | (Action::NewCredential, None) => {}
+        (Action::Disable, _) => drop(ops.disable_snapshot_schedule(Default::default()).await?),
+        (Action::NewCredential, Some(access)) => {
+            let request = v1::SetSnapshotScheduleRequest { continuous: None, ..request(access) };
+            test_and_set(ops, request).await?;
+        }
+        (Action::Set(url), given) => {
+            set(ops, given.unwrap_or(&Credential::default().read(&url.to_string())?)).await?;
             wait_until_working(ops, wait).await?;
         }
+        (Action::Await, _) => wait_until_working(ops, wait).await?,
     }
     out.write(&out.path(OutputDir::BACKUP), location)
 }

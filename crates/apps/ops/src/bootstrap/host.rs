@@ -25,7 +25,7 @@ const STEP_MAX: Duration = Duration::from_secs(300);
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The named results of a step.
-pub(super) struct Results(BTreeMap<String, Zeroizing<String>>);
+pub(super) struct Results(pub(super) BTreeMap<String, Zeroizing<String>>);
 
 impl Results {
     pub(super) fn get(&self, name: &str) -> Option<&str> {

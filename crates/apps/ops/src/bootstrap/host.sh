@@ -25,6 +25,7 @@ inspect() {
     [ $# = 0 ] || getent ahosts "$1" | result addresses
     [ ! -e "$config" ] || result config <"$config"
     [ ! -e "$config.generated" ] || result generated <"$config.generated"
+    [ ! -e "$data/node.key" ] || result key </dev/null
     [ ! -e "$config.restarting" ] || result restarting </dev/null
     for admin in new out; do [ ! -e "$config.restore/$admin/cluster-id" ] || result restored </dev/null; done
     [ ! -e "$data/identity.toml" ] || as_user cat "$data/identity.toml" | result identity

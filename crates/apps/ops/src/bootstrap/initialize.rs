@@ -8,8 +8,9 @@ use twinkeep_client::{Client, v1};
 use twinkeep_keyring::recovery_file::Lock;
 use twinkeep_pki::{PrivateKey, pem};
 
-use super::host::{Results, retry};
-use super::output_dir::OutputDir;
+use super::cluster_file::ClusterFile;
+use super::host::{Host, Results, retry};
+use super::output_dir::{Files, OutputDir};
 use super::prepare::{Prepared, cluster_id};
 use super::{ADMIN, OPS};
 use crate::context::CallerFiles;
@@ -18,57 +19,66 @@ use crate::context::CallerFiles;
 pub(super) const LIFETIME_S: u64 = 365 * 24 * 3600;
 
 /// The options whose values a root key ceremony can change. They are compared with the cluster.
-const CEREMONY_OPTIONS: [&str; 3] = ["--operator=", "--recovery-threshold=", "--shares="];
+pub(super) const CEREMONY_OPTIONS: [&str; 3] =
+    ["--operator=", "--recovery-threshold=", "--shares="];
 
-/// Runs `init` unless that is done, and moves its output from the host to the workstation.
+/// Starts the first node, which then waits for `init`.
+pub(super) async fn start(host: Host<'_>, out: &OutputDir) -> anyhow::Result<()> {
+    say!("{host}: initializing the cluster");
+    out.write(&out.path(OutputDir::INIT_OPTIONS), &host.cluster.init_options().join("\n"))?;
+    out.write(&out.path(OutputDir::INITIALIZING), "")?;
+    host.run("start_first", &[]).await.map(drop)
+}
+
+/// Runs `init` unless that is done, and copies its output from the host to the workstation.
 pub(super) async fn initialize(
-    first: &mut Prepared<'_>,
+    first: &Prepared<'_>,
     out: &OutputDir,
     lock: Option<&Lock>,
     wait: Duration,
 ) -> anyhow::Result<()> {
-    let (host, marker) = (first.host, out.path(OutputDir::INITIALIZING));
-    // In memory: shares must not reach a disk of the node that they unseal.
-    let staging = format!("/dev/shm/twinkeep-init-{}", hex::encode(&first.key_digest[..16]));
-    let options = host.cluster.init_options();
+    let host = first.host;
     if first.in_cluster {
-        check_unchanged(&options, out, &CEREMONY_OPTIONS)?;
-    }
-    if !out.path(OutputDir::CLUSTER_ID).exists() {
         say!("{host}: initializing the cluster");
-        if !first.in_cluster {
-            out.write(&out.path(OutputDir::INIT_OPTIONS), &options.join("\n"))?;
-            out.write(&marker, "")?;
-            host.run("start_first", &[]).await?;
-        }
-        let arguments: Vec<_> =
-            [&staging].into_iter().chain(&options).map(String::as_str).collect();
-        let attempt = async || match host.run("initialize", &arguments).await {
-            Ok(results) if results.get("not-listening").is_some() => {
-                anyhow::bail!("it is not listening on admin.sock")
-            }
-            finished => Ok(finished),
-        };
-        match retry(&format!("{host} to start"), wait, attempt).await {
-            Ok(results) => save(first, &results?, out, lock)?,
-            Err(error) => return Err(host.with_log(error).await),
-        }
-        first.in_cluster = true;
     }
-    if marker.exists() {
-        host.run("clean_up", &[&staging]).await?;
-        std::fs::remove_file(marker)?;
+    let staging = staging(first).context("the node's key was not read")?;
+    let arguments = [vec![staging], host.cluster.init_options()].concat();
+    let arguments: Vec<_> = arguments.iter().map(String::as_str).collect();
+    let attempt = async || match host.run("initialize", &arguments).await {
+        Ok(results) if results.get("not-listening").is_some() => {
+            anyhow::bail!("it is not listening on admin.sock")
+        }
+        finished => Ok(finished),
+    };
+    match retry(&format!("{host} to start"), wait, attempt).await {
+        Ok(results) => save(first, &results?, out, lock),
+        Err(error) => Err(host.with_log(error).await),
     }
-    Ok(())
+}
+
+pub(super) async fn clean_up(first: &Prepared<'_>, out: &OutputDir) -> anyhow::Result<()> {
+    // A host that was replaced in the meantime has neither a key nor the output.
+    if let Some(staging) = staging(first) {
+        first.host.run("clean_up", &[&staging]).await?;
+    }
+    Ok(std::fs::remove_file(out.path(OutputDir::INITIALIZING))?)
+}
+
+/// Returns the host's directory for the output of `init`. It is in memory, because shares must not
+/// reach a disk of the node that they unseal.
+fn staging(first: &Prepared<'_>) -> Option<String> {
+    first.key_digest.map(|key| format!("/dev/shm/twinkeep-init-{}", hex::encode(&key[..16])))
 }
 
 /// Refuses an edit that would otherwise seem to be applied, except of the `ignored` options.
 pub(super) fn check_unchanged(
-    options: &[String],
-    out: &OutputDir,
+    cluster: &ClusterFile,
+    files: &Files,
     ignored: &[&str],
 ) -> anyhow::Result<()> {
-    let Some(recorded) = out.read(OutputDir::INIT_OPTIONS)? else { return Ok(()) };
+    let (Some(recorded), options) = (&files.init_options, cluster.init_options()) else {
+        return Ok(());
+    };
     let counts = |option: &&str| !ignored.iter().any(|prefix| option.starts_with(prefix));
     let before: Vec<&str> = recorded.lines().filter(counts).collect();
     let now: Vec<&str> = options.iter().map(String::as_str).filter(counts).collect();

@@ -10,15 +10,15 @@ use twinkeep_cli_base::service::admission::admit;
 use twinkeep_cli_base::service::idempotent;
 use twinkeep_cli_base::service::status::from_leader;
 use twinkeep_client::{Client, v1};
-use twinkeep_core::name::ZoneName;
 use twinkeep_orders::NodeList;
 
 use super::approvals::Approvals;
 use super::host::{Host, retry};
+use super::plan::Facts;
 use super::prepare::Prepared;
-use super::voters::{Step, Voters};
+use super::voters::{Change, Voters};
 use crate::context::{Context, shell_word};
-use crate::members::{flush_before_removal, removal_advice};
+use crate::members::{flush_before_removal, label, removal_advice};
 
 /// How long replication may take to settle after a promotion, before that is reported.
 const SETTLE_MAX: Duration = Duration::from_secs(10);
@@ -65,12 +65,26 @@ pub(super) fn check(nodes: &[Prepared<'_>], members: &[v1::Member]) -> anyhow::R
     Ok(())
 }
 
-/// Returns the steps after which the members are those of the cluster file.
-pub(super) async fn plan(
-    ops: &Client,
+/// Refuses setup's cluster file once the cluster has grown from a copy. Bootstrap would undo
+/// the copy's settings, and offer to remove its nodes.
+pub(super) fn check_all_listed(
     nodes: &[Prepared<'_>],
-    status: &v1::GetStatusResponse,
-) -> anyhow::Result<Vec<Step>> {
+    members: &[v1::Member],
+) -> anyhow::Result<()> {
+    for member in members {
+        ensure!(
+            nodes.iter().any(|node| node.is(member)),
+            "node {} is not in this host's cluster file; update the file, or use `twinkeep \
+             cluster bootstrap` with your current copy. For the console, run `twinkeep console`",
+            label(member.node_id, &member.name)
+        );
+    }
+    Ok(())
+}
+
+/// Returns the changes after which the members are those of the cluster file.
+pub(super) fn plan(facts: &Facts<'_>) -> anyhow::Result<Vec<Change>> {
+    let Facts { nodes, status, majority_zone, .. } = facts;
     let votes = |member: &v1::Member| member.standing() == v1::Standing::Voter;
     let (mut voters, mut learners) = (Voters::default(), Vec::new());
     for prepared in nodes {
@@ -85,8 +99,7 @@ pub(super) async fn plan(
             (false, true) => {}
         }
     }
-    let is_listed =
-        |member: &v1::Member| nodes.iter().any(|node| member.spki_sha256[..] == node.key_digest);
+    let is_listed = |member: &v1::Member| nodes.iter().any(|node| node.is(member));
     let mut unlisted: Vec<_> = status.members.iter().filter(|member| !is_listed(member)).collect();
     // The quorum may need the nodes that are up until the others are removed.
     unlisted.sort_by_key(|member| member.reachable);
@@ -95,13 +108,10 @@ pub(super) async fn plan(
             Some(place) if votes(member) => {
                 voters.leaving.push((member.node_id, place.zone.parse()?))
             }
-            _ => learners.push(Step::Remove(member.node_id)),
+            _ => learners.push(Change::Remove(member.node_id)),
         }
     }
-    // Unlike the status, this includes the zone that has the majority since a recovery.
-    let preferred: Option<ZoneName> =
-        ops.diagnose(Default::default()).await?.majority_zone.parse().ok();
-    Ok([voters.steps(preferred.as_ref())?, learners].concat())
+    Ok([voters.steps(majority_zone.as_ref())?, learners].concat())
 }
 
 /// Gives the members their names from the cluster file.

@@ -1,46 +1,43 @@
 //! Compares the cluster file's operators with the cluster's, which only a ceremony can change.
 
 use std::collections::BTreeMap;
-use std::path::Path;
 
 use anyhow::bail;
-use twinkeep_cli_base::ui::output::shown;
-use twinkeep_client::{Client, v1};
+use twinkeep_cli_base::ui::output::{shell_word, shown};
+use twinkeep_client::v1;
 
 use super::OPS;
 use super::cluster_file::ClusterFile;
 use super::initialize::check_unchanged;
-use super::output_dir::OutputDir;
-use crate::context::shell_word;
+use super::plan::{Facts, Goal};
 
-/// Refuses a cluster file whose operators are not the cluster's. Returns whether the root key was
-/// rotated since `init`.
-pub(super) async fn check(
-    ops: &Client,
-    cluster: &ClusterFile,
-    file: &Path,
-    out: &OutputDir,
-) -> anyhow::Result<bool> {
-    let root = ops.describe_root(v1::DescribeRootRequest::default()).await?;
-    let options = change_options(cluster, &root);
+/// Refuses a cluster file whose operators are not the cluster's.
+pub(super) fn check(goal: &Goal<'_>, facts: &Facts<'_>) -> anyhow::Result<()> {
+    let options = change_options(goal.cluster, &facts.root);
     if !options.is_empty() {
-        let config = shell_word(&out.caller(OPS).path("toml").to_string_lossy());
+        let config = shell_word(&goal.out.join(format!("{OPS}/{OPS}.toml")).to_string_lossy());
         bail!(
             "the cluster file's operators or approvals differ from the cluster's. Update {} \
              to match `twinkeep cluster root-key`, or change the cluster with\n  twinkeep \
              --config {config} operator change DIR {}",
-            shown(file),
+            shown(goal.file),
             options.join(" ")
         );
     }
-    let is_rotated = root.root_key.is_some_and(|key| key.epoch > 1);
+    if is_rotated(&facts.root) { Ok(()) } else { check_unchanged(goal.cluster, &facts.files, &[]) }
+}
+
+/// Tells whether the root key was rotated since `init`.
+pub(super) fn is_rotated(root: &v1::DescribeRootResponse) -> bool {
+    root.root_key.as_ref().is_some_and(|key| key.epoch > 1)
+}
+
+pub(super) fn warn_of_outdated_shares(cluster: &ClusterFile, root: &v1::DescribeRootResponse) {
     let (threshold, shares) = (root.share_threshold, root.shares);
-    if !is_rotated {
-        check_unchanged(&cluster.init_options(), out, &[])?;
-    } else if (cluster.unseal.threshold, cluster.unseal.shares) != (threshold, shares) {
+    if is_rotated(root) && (cluster.unseal.threshold, cluster.unseal.shares) != (threshold, shares)
+    {
         say!("since a rotation, {threshold} of {shares} shares unseal; [unseal] is outdated");
     }
-    Ok(is_rotated)
 }
 
 /// Returns the options of `twinkeep operator change` that make the cluster match the file.

@@ -10,10 +10,31 @@ use twinkeep_cli_base::system::private::private_folder;
 use twinkeep_cli_base::ui::output::shown;
 use twinkeep_files::input;
 
+use super::{ADMIN, OPS};
 use crate::context::CallerFiles;
 use crate::work_dir::WorkDir;
 
 pub(super) struct OutputDir(WorkDir);
+
+/// What the directory says about earlier runs.
+#[derive(Clone, Default)]
+pub(super) struct Files {
+    pub(super) cluster_id: Option<String>,
+    pub(super) is_initializing: bool,
+    pub(super) init_options: Option<String>,
+    pub(super) is_restoring: bool,
+    pub(super) restore_options: Option<String>,
+    pub(super) backup: Option<String>,
+    pub(super) has_admin: bool,
+    pub(super) has_ops: bool,
+}
+
+impl Files {
+    /// Tells whether a restore into this directory is complete.
+    pub(super) fn is_restored(&self) -> bool {
+        !self.is_restoring && self.restore_options.is_some()
+    }
+}
 
 impl OutputDir {
     /// Written once all output of `init` is saved.
@@ -44,6 +65,19 @@ impl OutputDir {
         );
         private_folder(&out.path(Self::APPROVALS))?;
         Ok(Self(out))
+    }
+
+    pub(super) fn files(&self) -> anyhow::Result<Files> {
+        Ok(Files {
+            cluster_id: self.read(Self::CLUSTER_ID)?.map(|id| id.trim().to_owned()),
+            is_initializing: self.path(Self::INITIALIZING).exists(),
+            init_options: self.read(Self::INIT_OPTIONS)?,
+            is_restoring: self.path(Self::RESTORING).exists(),
+            restore_options: self.read(Self::RESTORE_OPTIONS)?,
+            backup: self.read(Self::BACKUP)?,
+            has_admin: self.caller(ADMIN).path("pem").exists(),
+            has_ops: self.caller(OPS).path("pem").exists(),
+        })
     }
 
     pub(super) fn caller<'a>(&self, caller: &'a str) -> CallerFiles<'a> {

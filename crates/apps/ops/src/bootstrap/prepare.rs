@@ -1,9 +1,10 @@
-//! Checks all hosts, then gives each new one its configuration and key.
+//! Judges what a host reports, and gives a new host its configuration and key.
 
 use std::net::IpAddr;
 
 use anyhow::{Context as _, bail, ensure};
 use serde::Deserialize;
+use twinkeep_cli_base::ui::output::shown;
 use twinkeep_client::v1;
 use twinkeep_files::text::from_toml;
 use twinkeep_orders::order::requested_key;
@@ -11,26 +12,150 @@ use twinkeep_orders::order::requested_key;
 use super::cluster_file::ClusterFile;
 use super::config_change::ConfigChange;
 use super::host::{Host, Results};
-use super::output_dir::OutputDir;
-use super::{drop_in, local, settings};
+use super::plan::{Facts, Goal};
+use super::{drop_in, settings};
 
-/// A host with a configuration and a key.
+/// A host that was inspected.
 pub(super) struct Prepared<'a> {
     pub(super) host: Host<'a>,
     pub(super) ip: IpAddr,
+    /// Whether its key can be read without creating or changing anything.
+    pub(super) has_key: bool,
+    /// Empty until the key is read.
     pub(super) csr_pem: String,
-    pub(super) key_digest: [u8; 32],
-    /// Whether its data directory belongs to the cluster.
+    pub(super) key_digest: Option<[u8; 32]>,
+    /// Whether its data directory belongs to the cluster, and whether it did before this run.
     pub(super) in_cluster: bool,
+    pub(super) had_joined: bool,
+    /// Whether it has the configuration of the cluster file.
+    is_configured: bool,
     /// What the cluster file changes on a node that has joined.
     pub(super) change: Option<ConfigChange>,
+    /// Whether the same change was made on the host.
+    pub(super) is_unrecorded: bool,
+    /// Whether an interrupted run may have left it stopped.
+    pub(super) is_restarting: bool,
 }
 
-impl Prepared<'_> {
-    pub(super) fn find_in<'m>(&self, members: &'m [v1::Member]) -> Option<&'m v1::Member> {
-        members.iter().find(|member| {
-            member.spki_sha256[..] == self.key_digest && member.standing() != v1::Standing::Removed
+/// Returns the hosts, starting with the one that initializes the cluster.
+pub(super) fn hosts(cluster: &ClusterFile) -> Vec<Host<'_>> {
+    let mut hosts: Vec<_> = cluster.nodes.values().map(|node| Host { cluster, node }).collect();
+    hosts.sort_by_key(|host| (host.node.learner, !host.node.is_data()));
+    hosts
+}
+
+impl<'a> Prepared<'a> {
+    /// Reads the results of `inspect` on the next host, and refuses a host that does not suit.
+    pub(super) fn of(
+        goal: &Goal<'_>,
+        facts: &Facts<'_>,
+        host: Host<'a>,
+        found: &Results,
+    ) -> anyhow::Result<Self> {
+        let Host { cluster, node } = host;
+        let ip = resolved_ip(host, found)?;
+        let config = cluster.node_config(node)?;
+        let (on_host, generated) = (found.get("config"), found.get("generated"));
+        let id =
+            found.get("identity").map(cluster_id).transpose().with_context(|| host.to_string())?;
+        let mut change = None;
+        if let Some(id) = &id {
+            let (is_first, is_restoring) =
+                (facts.nodes.is_empty(), goal.is_restoring(&facts.files));
+            let is_ours = match &facts.files.cluster_id {
+                Some(expected) => expected == id,
+                None if is_restoring => is_first && found.get("restored").is_some(),
+                None => is_first && facts.files.is_initializing,
+            };
+            ensure!(
+                is_ours || !is_restoring,
+                "{host} still has a node of cluster {id}. To reuse the host, stop that node and \
+                 move its data directory away"
+            );
+            ensure!(
+                is_ours,
+                "{host} already belongs to cluster {id}, which was not bootstrapped into {}; \
+                 check the host, or pass that cluster's directory as --out",
+                shown(goal.out)
+            );
+            change = ConfigChange::find(
+                host,
+                on_host.unwrap_or_default(),
+                generated.unwrap_or_default(),
+            )
+            .with_context(|| host.to_string())?;
+            if let Some(change) = &change {
+                drop_in::generate(host, &change.new_text)?;
+            }
+        } else {
+            let (theirs, ours) = (found.require("version")?, env!("CARGO_PKG_VERSION"));
+            ensure!(
+                theirs == ours,
+                "{host} has Twinkeep {theirs}; install {ours}, as on this machine"
+            );
+            let path = cluster.host_file(node, "twinkeepd.toml");
+            check_replaceable(found, &config, &path).with_context(|| host.to_string())?;
+            drop_in::generate(host, &config)?;
+        }
+        let (in_cluster, is_configured) = (id.is_some(), on_host == Some(&config));
+        Ok(Self {
+            host,
+            ip,
+            has_key: in_cluster || (is_configured && found.get("key").is_some()),
+            csr_pem: String::new(),
+            key_digest: None,
+            in_cluster,
+            had_joined: in_cluster,
+            is_configured,
+            is_unrecorded: in_cluster
+                && change.is_none()
+                && cluster.hosts.reconfigure
+                && generated != Some(&config),
+            change,
+            is_restarting: in_cluster && found.get("restarting").is_some(),
         })
+    }
+
+    pub(super) fn is(&self, member: &v1::Member) -> bool {
+        self.key_digest.is_some_and(|key| member.spki_sha256[..] == key)
+    }
+
+    pub(super) fn find_in<'m>(&self, members: &'m [v1::Member]) -> Option<&'m v1::Member> {
+        members.iter().find(|member| self.is(member) && member.standing() != v1::Standing::Removed)
+    }
+
+    /// Returns the change if SIGHUP applies it.
+    pub(super) fn reload(&self) -> Option<&ConfigChange> {
+        let can_reload = self.host.cluster.hosts.reload().is_some();
+        self.change.as_ref().filter(|change| can_reload && change.is_reloadable())
+    }
+
+    /// Returns the change if it needs a restart.
+    pub(super) fn restart(&self) -> Option<&ConfigChange> {
+        self.change.as_ref().filter(|_| self.reload().is_none())
+    }
+
+    pub(super) async fn identify(&mut self) -> anyhow::Result<()> {
+        self.csr_pem = self.host.run("identify", &[]).await?.require("request")?.to_owned();
+        let key = requested_key(&self.csr_pem).with_context(|| self.host.to_string())?;
+        self.key_digest = Some(key.sha256());
+        Ok(())
+    }
+
+    pub(super) async fn validate(&self) -> anyhow::Result<()> {
+        let Some(change) = &self.change else { return Ok(()) };
+        self.host.run("validate", &[&change.new_text]).await.map(drop)
+    }
+
+    pub(super) async fn configure(&self) -> anyhow::Result<()> {
+        let (host, config) = (self.host, self.host.cluster.node_config(self.host.node)?);
+        if !self.is_configured {
+            say!("{host}: writing the configuration");
+            host.run("configure", &[&config]).await?;
+        } else if !self.has_key {
+            host.run("identify", &[]).await?;
+        }
+        install_drop_in(host, &config).await
     }
 }
 
@@ -43,118 +168,31 @@ pub(super) fn cluster_id(identity: &str) -> anyhow::Result<String> {
     Ok(from_toml::<Identity>(identity).context("identity.toml is damaged")?.cluster)
 }
 
-/// Returns the nodes, starting with the one that initializes the cluster.
-pub(super) async fn prepare<'a>(
-    cluster: &'a ClusterFile,
-    out: &OutputDir,
-) -> anyhow::Result<Vec<Prepared<'a>>> {
-    let expected = out.read(OutputDir::CLUSTER_ID)?;
-    let is_initializing = out.path(OutputDir::INITIALIZING).exists();
-    let is_restoring = out.path(OutputDir::RESTORING).exists();
-    cluster.nodes.values().try_for_each(local::check)?;
-    let mut nodes: Vec<_> = cluster.nodes.values().collect();
-    nodes.sort_by_key(|node| (node.learner, !node.is_data()));
-    let mut inspected = Vec::new();
-    say!("checking {} host{}", nodes.len(), if nodes.len() == 1 { "" } else { "s" });
-    for node in nodes {
-        let host = Host { cluster, node };
-        let found = host.run("inspect", node.host_name().as_slice()).await?;
-        let (cidr, resolved) =
-            (cluster.cidr(&node.zone), found.get("addresses").unwrap_or(&node.address));
-        let mut ips: Vec<IpAddr> =
-            resolved.split_whitespace().filter_map(|word| word.parse().ok()).collect();
-        ips.dedup();
-        let Some(&ip) = ips.iter().find(|ip| cidr.contains(*ip)) else {
-            bail!(
-                "{host} resolves {} to {ips:?}, not to an address in {cidr}; check DNS and its \
-                 /etc/hosts",
-                node.address
-            );
-        };
-        let (config, path) =
-            (cluster.node_config(node)?, cluster.host_file(node, "twinkeepd.toml"));
-        let changed = found.get("config") != Some(config.as_str());
-        let id =
-            found.get("identity").map(cluster_id).transpose().with_context(|| host.to_string())?;
-        let mut change = None;
-        if let Some(id) = &id {
-            let is_ours = match &expected {
-                Some(expected) => expected.trim() == id,
-                None if is_restoring => inspected.is_empty() && found.get("restored").is_some(),
-                None => is_initializing && inspected.is_empty(),
-            };
-            ensure!(
-                is_ours || !is_restoring,
-                "{host} still has a node of cluster {id}. To reuse the host, stop that node and \
-                 move its data directory away"
-            );
-            ensure!(
-                is_ours,
-                "{host} already belongs to cluster {id}, which was not bootstrapped into {out}; \
-                 check the host, or pass that cluster's directory as --out"
-            );
-            let (on_host, generated) = (found.get("config"), found.get("generated"));
-            change = ConfigChange::find(
-                host,
-                on_host.unwrap_or_default(),
-                generated.unwrap_or_default(),
-            )
-            .with_context(|| host.to_string())?;
-            if found.get("restarting").is_some() {
-                say!("{host}: finishing an interrupted restart");
-                host.run("finish_restart", &[]).await?;
-            }
-            if let Some(change) = &change {
-                drop_in::generate(host, &change.new_text)?;
-                host.run("validate", &[&change.new_text]).await?;
-            } else if cluster.hosts.reconfigure && generated != Some(config.as_str()) {
-                // The same change was made on the host.
-                host.run("record", &[&config]).await?;
-            }
-        } else {
-            let (theirs, ours) = (found.require("version")?, env!("CARGO_PKG_VERSION"));
-            ensure!(
-                theirs == ours,
-                "{host} has Twinkeep {theirs}; install {ours}, as on this machine"
-            );
-            check_replaceable(&found, &config, &path).with_context(|| host.to_string())?;
-        }
-        let drop_in = if id.is_none() { drop_in::generate(host, &config)? } else { None };
-        let config = (changed && id.is_none()).then_some(config);
-        inspected.push((host, ip, id.is_some(), config, drop_in, change));
-    }
-    if let Some(id) = expected.filter(|_| !is_restoring) {
-        ensure!(
-            inspected.iter().any(|(host, _, in_cluster, ..)| *in_cluster && host.node.is_data()),
-            "{out} is for cluster {}, but no data node of this file belongs to it; for a new \
-             cluster, choose another --out",
-            id.trim()
-        );
-    }
+fn resolved_ip(host: Host<'_>, found: &Results) -> anyhow::Result<IpAddr> {
+    let (cidr, address) = (host.cluster.cidr(&host.node.zone), &host.node.address);
+    let words = found.get("addresses").unwrap_or(address).split_whitespace();
+    let mut ips: Vec<IpAddr> = words.filter_map(|word| word.parse().ok()).collect();
+    ips.dedup();
+    ips.iter().copied().find(|ip| cidr.contains(ip)).with_context(|| {
+        format!(
+            "{host} resolves {address} to {ips:?}, not to an address in {cidr}; check DNS and its \
+             /etc/hosts"
+        )
+    })
+}
 
-    let mut prepared: Vec<Prepared<'a>> = Vec::new();
-    for (host, ip, in_cluster, config, drop_in, change) in inspected {
-        let results = match config {
-            Some(config) => {
-                say!("{host}: writing the configuration");
-                host.run("configure", &[&config]).await?
-            }
-            None => host.run("identify", &[]).await?,
-        };
-        if let Some(drop_in) = drop_in {
-            host.run("install_drop_in", &[&drop_in]).await?;
-        }
-        let csr_pem = results.require("request")?.to_owned();
-        let key_digest = requested_key(&csr_pem).with_context(|| host.to_string())?.sha256();
-        if let Some(other) = prepared.iter().find(|other| other.key_digest == key_digest) {
+/// Refuses two nodes with the same key.
+pub(super) fn check_keys(nodes: &[Prepared<'_>]) -> anyhow::Result<()> {
+    for (index, Prepared { host, key_digest, .. }) in nodes.iter().enumerate() {
+        let mut earlier = nodes[..index].iter().filter(|other| other.key_digest.is_some());
+        if let Some(other) = earlier.find(|other| other.key_digest == *key_digest) {
             bail!(
                 "{host} has the same key as {}; each node needs its own data directory, not a copy",
                 other.host
             );
         }
-        prepared.push(Prepared { host, ip, csr_pem, key_digest, in_cluster, change });
     }
-    Ok(prepared)
+    Ok(())
 }
 
 /// Updates the systemd drop-in for a configuration.

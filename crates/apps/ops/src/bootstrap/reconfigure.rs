@@ -24,42 +24,34 @@ pub(super) fn pending<'n, 'a>(
     nodes.iter().filter_map(|node| Some((node, node.change.as_ref()?)))
 }
 
-/// Applies the changes that need no restart. Only with `may_disallow` does the allow-list lose
-/// entries.
+/// Applies a change that needs no restart.
 pub(super) async fn reload(
     ops: &Client,
-    nodes: &mut [Prepared<'_>],
-    may_disallow: bool,
+    node: &Prepared<'_>,
     wait: Duration,
 ) -> anyhow::Result<()> {
-    for node in nodes.iter_mut().filter(|node| node.host.cluster.hosts.reload().is_some()) {
-        let is_due = |change: &mut ConfigChange| {
-            change.is_reloadable() && (may_disallow || change.disallowed().is_empty())
-        };
-        let Some(change) = node.change.take_if(is_due) else { continue };
-        let host = node.host;
-        say!("{host}: reloading [outbound]");
-        let in_effect = async || match host.node.is_data() {
-            true => anyhow::Ok(at(ops, host)?.diagnose(Default::default()).await?.settings),
-            false => Ok(Vec::new()),
-        };
-        let before = in_effect().await?;
-        let is_wanted = |setting: &v1::NodeSetting| {
-            let values: BTreeSet<_> = setting.values.iter().map(String::as_str).collect();
-            !setting.key.starts_with("outbound.") || values == change.new_list(&setting.key)
-        };
-        let has_reloaded = async || {
-            let now = in_effect().await?;
-            // The node may spell an entry differently.
-            ensure!(
-                now != before || now.iter().all(is_wanted),
-                "it has the previous allow-list; check hosts.reload"
-            );
-            Ok(())
-        };
-        apply(host, "reload_with", &change, host.wait_until("reload", wait, has_reloaded)).await?;
-    }
-    Ok(())
+    let Some(change) = &node.change else { return Ok(()) };
+    let host = node.host;
+    say!("{host}: reloading [outbound]");
+    let in_effect = async || match host.node.is_data() {
+        true => anyhow::Ok(at(ops, host)?.diagnose(Default::default()).await?.settings),
+        false => Ok(Vec::new()),
+    };
+    let before = in_effect().await?;
+    let is_wanted = |setting: &v1::NodeSetting| {
+        let values: BTreeSet<_> = setting.values.iter().map(String::as_str).collect();
+        !setting.key.starts_with("outbound.") || values == change.new_list(&setting.key)
+    };
+    let has_reloaded = async || {
+        let now = in_effect().await?;
+        // The node may spell an entry differently.
+        ensure!(
+            now != before || now.iter().all(is_wanted),
+            "it has the previous allow-list; check hosts.reload"
+        );
+        Ok(())
+    };
+    apply(host, "reload_with", change, host.wait_until("reload", wait, has_reloaded)).await
 }
 
 /// Refuses the restarts unless every restarted data node would unseal itself.
@@ -69,7 +61,7 @@ pub(super) async fn check_unsealing(ops: &Client, nodes: &[Prepared<'_>]) -> any
         methods.push((node, lasting_methods(ops, node).await?));
     }
     let with_peers = methods.iter().flat_map(|(_, all)| all).filter(|one| *one == "peers").count();
-    for (node, methods) in methods.iter().filter(|(node, _)| node.change.is_some()) {
+    for (node, methods) in methods.iter().filter(|(node, _)| node.restart().is_some()) {
         let host = node.host;
         ensure!(
             methods.iter().any(|method| method != "peers" || with_peers > 1),
@@ -93,7 +85,7 @@ async fn lasting_methods(ops: &Client, node: &Prepared<'_>) -> anyhow::Result<Ve
         return Ok(has_peers.then(|| "peers".to_owned()).into_iter().collect());
     }
     let mut seal = at(ops, host)?.get_status(Default::default()).await?.seal.unwrap_or_default();
-    if let Some(change) = &node.change {
+    if let Some(change) = node.restart() {
         ensure!(
             seal.problem.is_empty(),
             "{host} might stay sealed after a restart: {}",
@@ -104,32 +96,26 @@ async fn lasting_methods(ops: &Client, node: &Prepared<'_>) -> anyhow::Result<Ve
     Ok(seal.auto_unseal)
 }
 
-/// Restarts each node with a change, and the leader last.
+/// Restarts a node with its change, once the cluster can do without it.
 pub(super) async fn restart(
     ops: &Client,
+    node: &Prepared<'_>,
     nodes: &[Prepared<'_>],
     wait: Duration,
 ) -> anyhow::Result<()> {
-    let status = from_leader(ops, false).await?;
-    let mut pending: Vec<_> = pending(nodes).collect();
-    pending.sort_by_key(|(node, _)| {
-        node.find_in(&status.members).is_some_and(|member| member.node_id == status.leader_node_id)
-    });
+    let Some(change) = &node.change else { return Ok(()) };
     let is_settled = async || check_settled(ops, nodes).await;
-    for (node, change) in pending {
-        let host = node.host;
-        retry("all nodes to be up before a restart", wait, is_settled).await?;
-        say!("{host}: restarting");
-        let is_back = async {
-            match host.node.is_data() {
-                true => wait_until_serving(ops, node, wait).await?,
-                false => sleep(SILENCE_NOTICED).await,
-            }
-            host.wait_until("rejoin", wait, is_settled).await
-        };
-        Box::pin(apply(host, "restart_with", change, is_back)).await?;
-    }
-    Ok(())
+    let host = node.host;
+    retry("all nodes to be up before a restart", wait, is_settled).await?;
+    say!("{host}: restarting");
+    let is_back = async {
+        match host.node.is_data() {
+            true => wait_until_serving(ops, node, wait).await?,
+            false => sleep(SILENCE_NOTICED).await,
+        }
+        host.wait_until("rejoin", wait, is_settled).await
+    };
+    Box::pin(apply(host, "restart_with", change, is_back)).await
 }
 
 /// Runs a step with the new configuration, and again with the old one unless the new one `works`.
@@ -155,6 +141,11 @@ async fn apply(
             }
         }
     }
+    record(host).await
+}
+
+/// Records that the host has the cluster file's settings.
+pub(super) async fn record(host: Host<'_>) -> anyhow::Result<()> {
     host.run("record", &[&host.cluster.node_config(host.node)?]).await.map(drop)
 }
 

@@ -81,7 +81,7 @@ impl Report {
                     Some(_) => "learner",
                     None => "pending",
                 },
-                spki_sha256: hex::encode(prepared.key_digest),
+                spki_sha256: prepared.key_digest.map(hex::encode).unwrap_or_default(),
             }
         };
         let existing = |path: PathBuf| path.exists().then_some(path);

@@ -6,7 +6,7 @@ use super::cluster_file::{ClusterFile, Hosts};
 use super::host::{Host, quote};
 use super::output_dir::OutputDir;
 
-fn key(number: u8) -> String {
+pub(super) fn key(number: u8) -> String {
     format!("age1{}:{}", "q".repeat(58), hex::encode([number; 32]))
 }
 

@@ -1,16 +1,23 @@
 //! Orders the promotion and the removals so that the cluster accepts every step.
 
 use anyhow::bail;
+use twinkeep_client::v1;
 use twinkeep_core::name::ZoneName;
 use twinkeep_core::topology::check_voter_zones;
 
 /// A change of the members.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Step {
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Change {
     /// Promotes all new voters together, so that no zone has a majority in between.
     Promote,
     /// Removes the node with this id.
     Remove(u64),
+}
+
+impl Change {
+    pub(super) fn removed(self, members: &[v1::Member]) -> Option<&v1::Member> {
+        members.iter().find(|member| self == Self::Remove(member.node_id))
+    }
 }
 
 /// The voters, each given by its zone.
@@ -24,16 +31,16 @@ pub(super) struct Voters {
 
 impl Voters {
     /// Returns the steps, with the promotion as early as possible.
-    pub(super) fn steps(mut self, preferred: Option<&ZoneName>) -> anyhow::Result<Vec<Step>> {
+    pub(super) fn steps(mut self, preferred: Option<&ZoneName>) -> anyhow::Result<Vec<Change>> {
         let mut steps = Vec::new();
         while !self.joining.is_empty() || !self.leaving.is_empty() {
-            let promotion = (!self.joining.is_empty()).then_some(Step::Promote);
-            let removals = self.leaving.iter().map(|(id, _)| Step::Remove(*id));
+            let promotion = (!self.joining.is_empty()).then_some(Change::Promote);
+            let removals = self.leaving.iter().map(|(id, _)| Change::Remove(*id));
             let next =
                 promotion.into_iter().chain(removals).find(|step| self.allows(*step, preferred));
             match next {
-                Some(Step::Promote) => self.staying.append(&mut self.joining),
-                Some(Step::Remove(id)) => self.leaving.retain(|(other, _)| *other != id),
+                Some(Change::Promote) => self.staying.append(&mut self.joining),
+                Some(Change::Remove(id)) => self.leaving.retain(|(other, _)| *other != id),
                 None => bail!(
                     "nodes: this change would give one zone a majority of the voters, which a \
                      cluster with several zones refuses; keep both zones and the witness, and \
@@ -45,9 +52,9 @@ impl Voters {
         Ok(steps)
     }
 
-    fn allows(&self, step: Step, preferred: Option<&ZoneName>) -> bool {
-        let joining = self.joining.iter().filter(|_| step == Step::Promote);
-        let remaining = self.leaving.iter().filter(|(id, _)| step != Step::Remove(*id));
+    fn allows(&self, step: Change, preferred: Option<&ZoneName>) -> bool {
+        let joining = self.joining.iter().filter(|_| step == Change::Promote);
+        let remaining = self.leaving.iter().filter(|(id, _)| step != Change::Remove(*id));
         let after: Vec<_> =
             self.staying.iter().chain(joining).chain(remaining.map(|(_, zone)| zone)).collect();
         let Some(&first) = after.first() else { return false };
@@ -59,10 +66,10 @@ impl Voters {
 
 #[cfg(test)]
 mod tests {
-    use super::Step::{Promote, Remove};
+    use super::Change::{Promote, Remove};
     use super::*;
 
-    fn steps(staying: &str, joining: &str, leaving: &str) -> Option<Vec<Step>> {
+    fn steps(staying: &str, joining: &str, leaving: &str) -> Option<Vec<Change>> {
         let zones = |all: &str| -> Vec<ZoneName> {
             all.chars().map(|zone| zone.to_string().parse().unwrap()).collect()
         };

@@ -75,7 +75,6 @@ impl Bootstrap {
             credential: self.credential.into(),
             restore: self.restore.into(),
             lock_flags: self.lock_flags.into(),
-            ..Default::default()
         };
         Box::pin(options.run(context)).await
     }

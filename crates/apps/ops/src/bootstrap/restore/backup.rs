@@ -19,7 +19,11 @@ const NOT_RESUMED: Advice = Advice {
 };
 
 /// Resumes the schedule unless it is running, and waits for the new incarnation's first snapshot.
-pub(super) async fn resume(ops: &Client, source: &Access, wait: Duration) -> anyhow::Result<()> {
+pub(in super::super) async fn resume(
+    ops: &Client,
+    source: &Access,
+    wait: Duration,
+) -> anyhow::Result<()> {
     let schedule = ops.get_snapshot_schedule(Default::default()).await?.schedule;
     if schedule.as_ref().is_none_or(|schedule| schedule.paused) {
         say!("resuming the backup");

@@ -15,7 +15,7 @@ use super::super::{ADMIN, OPS};
 use crate::context::CallerFiles;
 
 /// Issues the certificates of `ops` and `admin`, unless the directory has them.
-pub(super) async fn issue_missing(admin: &Client, out: &OutputDir) -> anyhow::Result<()> {
+pub(in super::super) async fn issue_missing(admin: &Client, out: &OutputDir) -> anyhow::Result<()> {
     for (usual, role) in [(OPS, Role::Operator), (ADMIN, Role::Admin)] {
         let files = out.caller(usual);
         if !files.path("pem").exists() {
@@ -30,7 +30,10 @@ pub(super) async fn issue_missing(admin: &Client, out: &OutputDir) -> anyhow::Re
 }
 
 /// Revokes the role and the certificate of the restore's temporary admin, if it has these files.
-pub(super) async fn retire(admin: &Client, files: &CallerFiles<'_>) -> anyhow::Result<()> {
+pub(in super::super) async fn retire(
+    admin: &Client,
+    files: &CallerFiles<'_>,
+) -> anyhow::Result<()> {
     if !files.path("pem").exists() {
         return Ok(());
     }

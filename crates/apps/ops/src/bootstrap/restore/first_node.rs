@@ -16,7 +16,7 @@ use super::super::host::Host;
 use super::super::output_dir::OutputDir;
 use super::super::prepare::Prepared;
 use super::super::{ADMIN, OPS};
-use super::{RestoreFlags, TEMPORARY_ADMIN, later_writes};
+use super::{Keys, RestoreFlags, TEMPORARY_ADMIN, later_writes};
 use crate::context::CallerFiles;
 
 /// Time limit for downloading and replaying a backup.
@@ -25,28 +25,12 @@ const CONNECT_MAX: Duration = Duration::from_secs(3);
 /// The addresses of the nodes in the backup, one per line.
 const FORMER_NODES: &str = "former-nodes";
 
-/// Restores the backup unless a node has it already, and saves the new admin in the folder `admin`.
-pub(super) async fn restore(
-    nodes: &mut [Prepared<'_>],
+/// Saves the restore's report, and its new admin in the folder `admin`.
+pub(in super::super) async fn save(
+    host: Host<'_>,
     out: &OutputDir,
-    flags: &RestoreFlags,
-    source: &Access,
     admin: &str,
 ) -> anyhow::Result<()> {
-    let (host, id) = (nodes[0].host, out.path(OutputDir::CLUSTER_ID));
-    if !nodes.iter().any(|node| node.in_cluster) {
-        // These are left if the user has deleted the node of an earlier attempt.
-        if id.exists() {
-            fs::remove_file(&id)?;
-        }
-        let folders = [ADMIN, OPS, TEMPORARY_ADMIN].map(|caller| out.path(caller));
-        folders.iter().filter(|folder| folder.exists()).try_for_each(fs::remove_dir_all)?;
-        run(host, out, flags, source).await?;
-        nodes[0].in_cluster = true;
-    }
-    if id.exists() {
-        return Ok(());
-    }
     let (results, files) = (host.run("restored", &[]).await?, out.caller(admin));
     let report = results.get("report").unwrap_or_default();
     plain_lines(report).lines().for_each(|line| say!("{line}"));
@@ -57,20 +41,28 @@ pub(super) async fn restore(
         (out.path(FORMER_NODES), results.get(FORMER_NODES).unwrap_or_default()),
         (out.path(OutputDir::RESTORE_REPORT), report),
         (out.path(OutputDir::RESTORE_OPTIONS), results.require("options")?),
-        (id, results.require(OutputDir::CLUSTER_ID)?),
+        (out.path(OutputDir::CLUSTER_ID), results.require(OutputDir::CLUSTER_ID)?),
     ] {
         out.write(&path, text)?;
     }
     Ok(())
 }
 
-async fn run(
+pub(in super::super) async fn restore(
     host: Host<'_>,
     out: &OutputDir,
     flags: &RestoreFlags,
+    keys: &Keys,
     source: &Access,
 ) -> anyhow::Result<()> {
-    let keys = flags.keys()?;
+    // These are left if the user has deleted the node of an earlier attempt.
+    let id = out.path(OutputDir::CLUSTER_ID);
+    if id.exists() {
+        fs::remove_file(&id)?;
+    }
+    let folders = [ADMIN, OPS, TEMPORARY_ADMIN].map(|caller| out.path(caller));
+    folders.iter().filter(|folder| folder.exists()).try_for_each(fs::remove_dir_all)?;
+
     Box::pin(later_writes::record(out, flags, source, keys.bundles[0].cluster)).await?;
     let mut access = Zeroizing::new(Vec::with_capacity(64 << 10));
     source.danger_write_json(&mut *access)?;
@@ -92,7 +84,7 @@ async fn run(
 
 /// Fails if an old node responds. The restore itself checks this too, but the remaining steps can
 /// follow hours later.
-pub(super) async fn check_old_nodes(
+pub(in super::super) async fn check_old_nodes(
     nodes: &[Prepared<'_>],
     out: &OutputDir,
     reused: &[IpAddr],

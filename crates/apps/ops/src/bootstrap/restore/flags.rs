@@ -11,7 +11,7 @@ use twinkeep_files::input;
 use twinkeep_keyring::recovery::Identity;
 use twinkeep_keyring::{Bundle, recovery_file};
 
-use super::super::output_dir::OutputDir;
+use super::super::output_dir::Files;
 use super::Waiting;
 
 /// What a restore reads, and the keys that it needs.
@@ -69,15 +69,19 @@ impl RestoreFlags {
     }
 
     /// Returns the backup's location and the selection, one per line.
-    pub(super) fn record(&self, url: &BucketUrl) -> String {
+    pub(in super::super) fn record(&self, url: &BucketUrl) -> String {
         [vec![url.to_string()], self.selection()].concat().join("\n")
     }
 
     /// Refuses a location or options other than those that the node was restored with. They would
     /// seem to be applied, and so would leaving out an option such as `--until`.
-    pub(super) fn check_unchanged(&self, out: &OutputDir, url: &BucketUrl) -> anyhow::Result<()> {
-        let used = out.read(OutputDir::RESTORE_OPTIONS)?.unwrap_or_default();
-        ensure!(self.record(url) == used, already_restored(&used));
+    pub(in super::super) fn check_unchanged(
+        &self,
+        files: &Files,
+        url: &BucketUrl,
+    ) -> anyhow::Result<()> {
+        let used = files.restore_options.as_deref().unwrap_or_default();
+        ensure!(self.record(url) == used, already_restored(used));
         Ok(())
     }
 
@@ -88,9 +92,8 @@ impl RestoreFlags {
         Ok(())
     }
 
-    /// Reads the bundles and the operators' keys. Fails with [`Waiting`] if keys are missing for
-    /// the newest bundle.
-    pub(in super::super) fn keys(&self) -> anyhow::Result<Keys> {
+    /// Reads the bundles and the operators' keys, or returns whose keys the newest bundle lacks.
+    pub(in super::super) fn keys(&self) -> anyhow::Result<Result<Keys, Waiting>> {
         let mut identities = Vec::new();
         for path in &self.identities {
             let text = recovery_file::read(path, self.key_file.as_deref())
@@ -121,11 +124,11 @@ impl RestoreFlags {
             if given >= needed {
                 bundles.push(bundle);
             } else if bundles.is_empty() {
-                return Err(Waiting::operators(given, needed, &absent).into());
+                return Ok(Err(Waiting::operators(given, needed, &absent)));
             } else {
                 say!("not using the earlier bundle {}: it needs other keys", shown(path));
             }
         }
-        Ok(Keys { bundles, identities })
+        Ok(Ok(Keys { bundles, identities }))
     }
 }

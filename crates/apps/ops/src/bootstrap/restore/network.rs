@@ -11,7 +11,7 @@ use super::super::output_dir::OutputDir;
 use super::Restored;
 
 /// Adds an item to the checklist for each data zone whose callers an enabled instance refuses.
-pub(super) async fn note_missing_ranges(
+pub(in super::super) async fn note_missing_ranges(
     ops: &Client,
     cluster: &ClusterFile,
     out: &OutputDir,

@@ -1,6 +1,5 @@
 //! What a run of a restore prints: who must act next, or the checklist.
 
-use std::fmt;
 use std::io::{self, Write};
 use std::path::PathBuf;
 
@@ -61,7 +60,7 @@ pub(in super::super) enum Outcome {
 }
 
 impl Outcome {
-    pub(super) fn new(report: Report, restored: Restored) -> Self {
+    pub(in super::super) fn new(report: Report, restored: Restored) -> Self {
         Self::Bootstrapped { restore: report.complete.then_some(restored), report: report.into() }
     }
 
@@ -73,7 +72,7 @@ impl Outcome {
 impl Show for Outcome {
     fn table(&self, out: &mut dyn Write) -> io::Result<()> {
         match self {
-            Self::Waiting(waiting) => writeln!(out, "{waiting}"),
+            Self::Waiting(waiting) => writeln!(out, "{}", waiting.message),
             Self::Bootstrapped { report, restore } => {
                 report.table(out)?;
                 restore.iter().try_for_each(|restored| restored.table(out))
@@ -82,8 +81,8 @@ impl Show for Outcome {
     }
 }
 
-/// A step that only other people can take. As an error, it ends the run with exit code 7.
-#[derive(Debug, Serialize)]
+/// A step that only other people can take. It ends the run with exit code 7.
+#[derive(Clone, Debug, Serialize)]
 pub(in super::super) struct Waiting {
     complete: bool,
     /// `operators`, `shares` or `approvers`.
@@ -97,7 +96,7 @@ impl Waiting {
         Self { complete: false, restore_waits_for, approval_id: None, message }
     }
 
-    pub(super) fn operators(given: usize, needed: usize, absent: &[String]) -> Self {
+    pub(in super::super) fn operators(given: usize, needed: usize, absent: &[String]) -> Self {
         let message = format!(
             "Waiting for operators: {given} of {needed} keys for the recovery bundle were given; \
              none from {}.\nNothing was restored. Run this command again with an --identity FILE \
@@ -107,7 +106,7 @@ impl Waiting {
         Self::new("operators", message)
     }
 
-    pub(super) fn shares(host: Host<'_>, progress: Option<String>) -> Self {
+    pub(in super::super) fn shares(host: Host<'_>, progress: Option<String>) -> Self {
         let socket = format!("{}/admin.sock", host.node.expand(&host.cluster.hosts.data_dir));
         let message = format!(
             "Waiting for shares: {host} is restored, but sealed{}. On its host, each share holder \
@@ -119,7 +118,7 @@ impl Waiting {
         Self::new("shares", message)
     }
 
-    pub(super) fn approvers(id: &str, admin_context: &str) -> Self {
+    pub(in super::super) fn approvers(id: &str, admin_context: &str) -> Self {
         let message = format!(
             "Waiting for approvers: the cluster has an approval rule. Each approver runs\n  \
              twinkeep approval approve {id} --key FILE\nAn approver without a valid credential \
@@ -129,14 +128,6 @@ impl Waiting {
         Self { approval_id: Some(id.to_owned()), ..Self::new("approvers", message) }
     }
 }
-
-impl fmt::Display for Waiting {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.message)
-    }
-}
-
-impl std::error::Error for Waiting {}
 
 /// A complete restore, and what only people can decide about it.
 #[derive(Serialize)]

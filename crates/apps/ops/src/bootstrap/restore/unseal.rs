@@ -18,13 +18,13 @@ use super::{RestoreFlags, Waiting};
 /// How long a node gets to unseal itself, before the share holders are asked.
 const AUTO_UNSEAL_MAX: Duration = Duration::from_secs(2);
 
-/// Waits until the node serves. Fails with [`Waiting`] if it needs more shares.
-pub(super) async fn unseal(
+/// Waits until the node serves. Returns for whom to wait if it needs more shares.
+pub(in super::super) async fn unseal(
     admin: &Client,
     node: &Prepared<'_>,
     flags: &RestoreFlags,
     wait: Duration,
-) -> anyhow::Result<()> {
+) -> anyhow::Result<Option<Waiting>> {
     let host = node.host;
     host.run("start_restored", &[]).await?;
     let is_up = async || {
@@ -36,7 +36,7 @@ pub(super) async fn unseal(
     for path in &flags.shares {
         match offer(host, path, flags).await {
             Ok(result) if result == "unsealed" => {
-                return wait_until_serving(admin, node, wait).await;
+                return wait_until_serving(admin, node, wait).await.map(|()| None);
             }
             Ok(result) => progress = Some(result),
             Err(error) => say!("ignoring {}: {}", shown(path), plain(&format!("{error:#}"))),
@@ -47,9 +47,9 @@ pub(super) async fn unseal(
         Ok(())
     };
     if retry("auto-unseal", AUTO_UNSEAL_MAX, is_unsealed).await.is_err() {
-        return Err(Waiting::shares(host, progress).into());
+        return Ok(Some(Waiting::shares(host, progress)));
     }
-    wait_until_serving(admin, node, wait).await
+    wait_until_serving(admin, node, wait).await.map(|()| None)
 }
 
 /// Submits a share through the node's socket, and returns the node's progress.

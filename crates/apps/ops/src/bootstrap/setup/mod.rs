@@ -18,7 +18,7 @@ mod restore;
 mod schedule;
 mod summary;
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
@@ -27,7 +27,7 @@ use twinkeep_cli_base::service::admission::LIFETIME_S;
 use twinkeep_cli_base::ui::error::Usage;
 use twinkeep_cli_base::ui::outcome::Outcome;
 use twinkeep_cli_base::ui::output::{plain, shown};
-use twinkeep_client::{Client, Error, v1};
+use twinkeep_client::{Client, Error};
 use twinkeep_core::arn::Region;
 use twinkeep_keyring::recovery::Identity;
 use twinkeep_keyring::recovery_file::Lock;
@@ -38,12 +38,12 @@ use self::summary::Summary;
 use super::cluster_file::{ClusterFile, Node};
 use super::lock::LockFlags;
 use super::output_dir::OutputDir;
-use super::prepare::Prepared;
+use super::perform::{Means, Run};
+use super::plan::{Goal, Start};
 use super::restore::RestoreFlags;
-use super::{ADMIN, Bootstrap, OPS};
+use super::{ADMIN, OPS};
 use crate::bucket::Credential;
 use crate::context::{Context, Endpoint, Unmatched};
-use crate::members::label;
 use crate::user::{self, is_interactive};
 use crate::work_dir::WorkDir;
 
@@ -94,9 +94,9 @@ impl Setup {
         self.restore_flags.key_file.clone_from(&self.lock.recovery_passphrase_file);
         let mut restored = None;
         if let Some(saved) = &self.restore {
-            restored = Box::pin(self.restore(context, &layout, saved)).await?;
-            if restored.is_none() {
-                return Ok(Outcome::Pending);
+            match Box::pin(self.restore(context, &layout, saved)).await? {
+                Ok(complete) => restored = Some(complete),
+                Err(waiting) => return context.show(&waiting).map(|()| Outcome::Pending),
             }
             // The restore has resumed the backup there.
             self.bucket = None;
@@ -143,21 +143,15 @@ impl Setup {
         {
             return Err(explain(error.context("cannot call as `ops`")));
         }
-        let bootstrap = Bootstrap {
-            lifetime: LIFETIME_S,
-            wait: WAIT_MAX.as_secs(),
-            is_setup: true,
-            file: dir.path(CLUSTER_FILE),
-            // The restore has rewritten the node's configuration too.
-            apply_changes: is_restore_cancelled,
-            next_backup: backup.access().map(super::backup::request).map(Box::new),
-            lock,
-            ..Bootstrap::default()
-        };
-        let report = Box::pin(bootstrap.advance(context, &cluster, &out)).await?;
+        let file = dir.path(CLUSTER_FILE);
+        // The restore has rewritten the node's configuration too.
+        let goal = Goal { apply_changes: is_restore_cancelled, ..goal(&cluster, &file, &out) };
+        let means =
+            Means { lock: lock.as_ref(), next_backup: backup.access(), ..means(context, &out) };
+        let report = Box::pin(Run::new(goal, means).install()).await?;
         if !report.complete {
             context.show(&report)?;
-            let file = shown(&dir.path(CLUSTER_FILE));
+            let file = shown(&file);
             say!("finish with `twinkeep cluster bootstrap {file}`, then repeat this command");
             return Ok(Outcome::Pending);
         }
@@ -182,7 +176,7 @@ impl Setup {
             key = Some(first_use::create_key(&admin, &region).await?);
             recovery::collect(&dir, &out, &admin, &cluster, operators.as_ref()).await?;
         }
-        if let Some(lock) = &bootstrap.lock {
+        if let Some(lock) = &lock {
             recovery::encrypt_plain_files(&dir, lock)?;
         }
         let backup = backup::enable(&ops, &cluster_id, backup).await?;
@@ -300,18 +294,13 @@ impl Setup {
     }
 }
 
-/// Refuses this host's cluster file once the cluster has grown from a copy. Bootstrap would undo
-/// the copy's settings, and offer to remove its nodes.
-pub(super) fn check_members(nodes: &[Prepared<'_>], members: &[v1::Member]) -> anyhow::Result<()> {
-    for member in members {
-        ensure!(
-            nodes.iter().any(|node| member.spki_sha256[..] == node.key_digest),
-            "node {} is not in this host's cluster file; update the file, or use `twinkeep \
-             cluster bootstrap` with your current copy. For the console, run `twinkeep console`",
-            label(member.node_id, &member.name)
-        );
-    }
-    Ok(())
+fn goal<'a>(cluster: &'a ClusterFile, file: &'a Path, out: &'a OutputDir) -> Goal<'a> {
+    let (out, start) = (out.root(), Start::Initialize);
+    Goal { cluster, file, out, start, apply_changes: false, is_setup: true, credential: None }
+}
+
+fn means<'a>(context: &'a dyn Context, out: &'a OutputDir) -> Means<'a> {
+    Means { context, out, wait: WAIT_MAX, lifetime_s: LIFETIME_S, lock: None, next_backup: None }
 }
 
 fn own_node(cluster: &ClusterFile) -> anyhow::Result<&Node> {

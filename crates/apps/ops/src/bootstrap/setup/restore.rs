@@ -7,7 +7,6 @@ use std::path::{Path, PathBuf, absolute};
 use anyhow::{Context as _, ensure};
 use ipnet::IpNet;
 use toml_edit::{Array, DocumentMut, Item, Table, value};
-use twinkeep_cli_base::service::admission::LIFETIME_S;
 use twinkeep_cli_base::ui::error::Usage;
 use twinkeep_cli_base::ui::output::shown;
 use twinkeep_delivery::{Access, BucketUrl};
@@ -15,38 +14,25 @@ use twinkeep_files::input;
 use twinkeep_sysmem::draft::open_folder;
 
 use super::super::cluster_file::ClusterFile;
+use super::super::local;
 use super::super::output_dir::OutputDir;
+use super::super::perform::Run;
+use super::super::plan::{Goal, Start};
 use super::super::restore::{
-    Keys, Outcome, RestoreFlags, Restored, is_finished, later_writes, responding,
+    Keys, Outcome, RestoreFlags, Restored, check_not_outdated, later_writes, responding,
 };
-use super::super::{Bootstrap, local};
 use super::address::Address;
 use super::layout::Layout;
 use super::{
-    CLUSTER_FILE, COMPLETE, NODE, OUTPUT, Setup, WAIT_MAX, backup, endpoints, first_use, own_node,
-    recovery, replaced,
+    CLUSTER_FILE, COMPLETE, NODE, OUTPUT, Setup, backup, endpoints, first_use, goal, means,
+    own_node, recovery, replaced,
 };
 use crate::context::Context;
 use crate::work_dir::{WorkDir, signature_files};
 
 impl Setup {
-    /// Restores this host from the `saved` recovery files. Returns `None` if it has to wait, and
-    /// has printed for whom.
+    /// Restores this host from the `saved` recovery files, or returns for whom it has to wait.
     pub(super) async fn restore(
-        &self,
-        context: &impl Context,
-        layout: &Layout,
-        saved: &Path,
-    ) -> anyhow::Result<Option<Restored>> {
-        let outcome = match Box::pin(self.restore_host(context, layout, saved)).await {
-            Ok(Ok(restored)) => return Ok(Some(restored)),
-            Ok(Err(outcome)) => outcome,
-            Err(error) => Outcome::Waiting(error.downcast()?),
-        };
-        context.show(&outcome).map(|()| None)
-    }
-
-    async fn restore_host(
         &self,
         context: &dyn Context,
         layout: &Layout,
@@ -71,33 +57,43 @@ impl Setup {
         let dir = layout.open()?;
         if layout.has_node() && !is_restoring {
             let out = OutputDir::open(dir.path(OUTPUT))?;
+            let files = out.files()?;
             ensure!(
-                is_finished(&out, &self.restore_flags, &source).await?,
+                files.is_restored(),
                 "this host already has a node; to replace it with the backup, stop it and move its \
                  data directory away"
             );
+            self.restore_flags.check_unchanged(&files, &source.url)?;
+            check_not_outdated(&out, &source, true).await?;
             return Restored::read(&out, true).map(Ok);
         }
         let saved = Saved::find(saved)?;
         let flags = saved.add_to(self.restore_flags.clone())?;
         let mut adopted = None;
         if !layout.has_node() {
-            adopted = Box::pin(self.prepare_host(layout, &dir, &saved, &flags, &source)).await?;
+            ensure!(
+                !flags.bundles.is_empty(),
+                Usage(format!(
+                    "--restore: {} has no {}; give your copy of /etc/twinkeep/setup, or add \
+                     --bundle",
+                    shown(&saved.recovery),
+                    OutputDir::BUNDLE
+                ))
+            );
+            self.check_credential_is_protected(layout)?;
+            let keys = match flags.keys()? {
+                Ok(keys) => keys,
+                Err(waiting) => return Ok(Err(Outcome::Waiting(waiting))),
+            };
+            let prepared = self.prepare_host(layout, &dir, &saved, &flags, &keys, &source);
+            adopted = Box::pin(prepared).await?;
         }
         let path = dir.path(CLUSTER_FILE);
         let cluster = ClusterFile::parse(&dir.read(CLUSTER_FILE)?.unwrap_or_default())
             .with_context(|| format!("{} is not valid", shown(&path)))?;
         let out = OutputDir::open(dir.path(OUTPUT))?;
-        let bootstrap = Bootstrap {
-            lifetime: LIFETIME_S,
-            wait: WAIT_MAX.as_secs(),
-            is_setup: true,
-            file: path,
-            bucket: self.bucket.clone(),
-            restore: flags,
-            ..Bootstrap::default()
-        };
-        let outcome = bootstrap.restore(context, &cluster, &out, &source).await;
+        let goal = Goal { start: Start::Restore(&flags, &source), ..goal(&cluster, &path, &out) };
+        let outcome = Box::pin(Run::new(goal, means(context, &out)).restore()).await;
         drop(adopted);
         Ok(match outcome? {
             Outcome::Bootstrapped { restore: Some(restored), .. } => {
@@ -115,18 +111,9 @@ impl Setup {
         dir: &WorkDir,
         saved: &Saved,
         flags: &RestoreFlags,
+        keys: &Keys,
         source: &Access,
     ) -> anyhow::Result<Option<Adopted<'a>>> {
-        ensure!(
-            !flags.bundles.is_empty(),
-            Usage(format!(
-                "--restore: {} has no {}; give your copy of /etc/twinkeep/setup, or add --bundle",
-                shown(&saved.recovery),
-                OutputDir::BUNDLE
-            ))
-        );
-        self.check_credential_is_protected(layout)?;
-        let keys = flags.keys()?;
         if let BucketUrl::Directory(path) = &source.url {
             let cluster = keys.bundles[0].cluster.to_string();
             ensure!(
@@ -141,7 +128,7 @@ impl Setup {
         {
             layout.stop(&own)?;
         }
-        let text = self.cluster_file(layout, saved, &keys, flags)?;
+        let text = self.cluster_file(layout, saved, keys, flags)?;
         let adopted = Adopted::take(layout, source, saved, flags).await?;
         let text = backup::allow(&text, source, layout).await.context("--backup")?;
         ClusterFile::parse(&text).context("the saved cluster file does not suit this host")?;
