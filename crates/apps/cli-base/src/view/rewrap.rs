@@ -6,7 +6,7 @@ use serde::Serialize;
 use twinkeep_client::v1;
 
 /// The progress of the re-wrap after a root key rotation.
-#[derive(Debug, Serialize)]
+#[derive(Clone, Debug, Serialize)]
 pub struct Rewrap {
     done: u64,
     left: Option<u64>,

@@ -132,7 +132,12 @@ impl<'a> Recovery<'a> {
         ensure!(!staged.admin_certificate_pem.is_empty(), "the node returned no admin certificate");
         self.dir.write(&files.path("pem"), &staged.admin_certificate_pem)?;
         self.dir.write(&self.dir.path(CallerFiles::ROOT), &staged.endpoint_root_pem)?;
-        files.write_context(self.context.config()?.endpoints)?;
+        files.write_context(self.context.config()?.endpoints).map(drop)
+    }
+
+    /// Refuses a key in the directory that is not the admin's.
+    pub(super) fn check_key(&self) -> anyhow::Result<()> {
+        let files = self.files();
         ensure!(
             read_key(&files)?.is_none_or(|key| key.public_key().sha256() == self.admin.spki_sha256),
             "{} is not the key that the order names; restore it, or cancel the ceremony",

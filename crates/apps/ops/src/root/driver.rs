@@ -1,5 +1,4 @@
-//! Runs a ceremony. Each run finds the completed steps in the directory and in the cluster, and
-//! performs every further step that it can.
+//! Writes a ceremony's order, and carries out the planner's looks and steps.
 
 use std::time::Duration;
 
@@ -11,9 +10,9 @@ use twinkeep_cli_base::ui::effect::Effect;
 use twinkeep_cli_base::ui::error::{Advice, Usage};
 use twinkeep_cli_base::ui::output::{plain, shown};
 use twinkeep_cli_base::view::rewrap::Rewrap;
-use twinkeep_client::{Client, Error, v1};
+use twinkeep_client::{Client, v1};
 use twinkeep_core::admission::Approval;
-use twinkeep_core::root::{Group, Handout, RootLabel, RootOrder};
+use twinkeep_core::root::{Handout, RootLabel, RootOrder};
 use twinkeep_orders::{RootOrderFile, handout, root_order};
 
 use super::CeremonyOptions;
@@ -21,9 +20,11 @@ use super::compromised::Recovery;
 use super::describe::latest;
 use super::directory::{Directory, Signatures};
 use super::nodes::{Survey, data_node_keys, not_switched};
-use super::order::{Wish, why_outdated};
+use super::order::Wish;
+use super::plan::{Facts, Goal, Look, Step, conflict, rotation, staged};
 use super::report::{Report, State};
 use crate::context::Context;
+use crate::procedure::{self, Hosts};
 use crate::user::read_line;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
@@ -42,6 +43,13 @@ pub(super) struct Ceremony<'a> {
     client: Client,
     /// The ids of the nodes of `--without`.
     without: Vec<u64>,
+    report: Report,
+    /// The staged key's handout, once it is saved.
+    handout: Option<Handout>,
+    /// A client of a node that holds the staged key, and the handout that it returned.
+    holder: Option<(Client, String)>,
+    /// The nodes of `--without` that lack the staged key.
+    lacking: Vec<u64>,
 }
 
 impl<'a> Ceremony<'a> {
@@ -88,65 +96,38 @@ impl<'a> Ceremony<'a> {
             None => context.client(Some(data_node_keys(file.order())))?,
         };
         let without = crate::members::ids(&client, &options.without).await?;
-        Ok(Self { context, options, dir, file, client, without })
+        let (report, lacking) = (Report::new(file.order(), &dir), Vec::new());
+        Ok(Self {
+            context,
+            options,
+            dir,
+            file,
+            client,
+            without,
+            report,
+            handout: None,
+            holder: None,
+            lacking,
+        })
     }
 
     pub(super) async fn advance(mut self) -> anyhow::Result<Report> {
-        let mut report = Report::new(self.order(), &self.dir);
-        let mut root = self.describe().await?;
-        if self.rotation(&root).is_some() {
-            return self.follow_rewrap(root, report).await;
+        let (order, path) = (self.order().clone(), self.dir.path(Directory::ORDER));
+        let (restage, yes) = (self.options.restage, self.options.compromise.yes);
+        let goal = Goal { order: &order, path: &path, restage, yes };
+        if let (_, Some(state)) = procedure::run(&goal, &mut self).await? {
+            self.report.state = state;
         }
-        self.check_current(&root)?;
-        if root.staged.is_none() {
-            let approvals = self.dir.approvals(self.order())?;
-            report.approved(approvals.keys().map(ToString::to_string).collect());
-            if !is_quorum(&self.order().approvers, &approvals) {
-                return Ok(report);
-            }
-            root = self.stage(approvals.values().map(signature).collect(), false).await?;
-        }
-        let handout = self.hand_out(&mut root).await?;
-        if let Some(recovery) = self.recovery() {
-            recovery.save_credential(self.staged(&root)?)?;
-        }
-        let approvals = &self.staged(&root)?.approvals;
-        report.approved(approvals.iter().map(|approval| approval.operator.clone()).collect());
-        report.state = State::WaitingForConfirmations;
-        report.label = Some(RootLabel::of(&handout.keys.command_key).to_string());
-        report.handout = Some(self.dir.path(Directory::HANDOUT));
-        let confirmations = self.dir.confirmations(&handout)?;
-        report.confirmed(confirmations.keys().map(ToString::to_string).collect());
-        let groups = [Some(&self.order().operators), self.order().holders.as_ref()];
-        if !groups.into_iter().flatten().all(|group| is_quorum(group, &confirmations)) {
-            return Ok(report);
-        }
-        if let Some(recovery) = self.recovery() {
-            if !self.options.compromise.yes {
-                report.state = State::WaitingForYes;
-                return Ok(report);
-            }
-            recovery.check_admin_has_key(self.options.compromise.admin_csr.as_deref())?;
-        }
-        self.switch(&root, &handout, &confirmations, &mut report).await?;
-        if let Some(recovery) = self.recovery() {
-            let Some(client) = recovery.client_after_switch().await? else {
-                report.state = State::Rewrapping;
-                report.rewrap = Some(v1::RewrapProgress::default().into());
-                return Ok(report);
-            };
-            self.client = client;
-        }
-        self.follow_rewrap(self.describe().await?, report).await
+        Ok(self.report)
     }
 
     pub(super) async fn cancel(&self) -> anyhow::Result<Report> {
         let (root, number) = (self.describe().await?, self.order().number);
-        if self.rotation(&root).is_some() {
+        if rotation(self.order(), &root).is_some() {
             return Err(conflict("the root key was already switched, which cannot be undone"));
         }
         if root.staged.is_some() {
-            self.staged(&root)?;
+            staged(self.order(), &root)?;
             let approval = self.options.approval.as_deref().map(approvals_of).transpose()?;
             let approval = approval.iter().flatten().map(signature).next();
             let request = v1::CancelRootRequest { number, approval, ..Default::default() };
@@ -182,47 +163,7 @@ impl<'a> Ceremony<'a> {
         )
     }
 
-    /// Returns the switch that carried out this order.
-    fn rotation<'r>(&self, root: &'r v1::DescribeRootResponse) -> Option<&'r v1::RootRotation> {
-        let digest = root_order::digest(self.order());
-        root.rotations.iter().find(|rotation| rotation.order_sha256[..] == digest[..])
-    }
-
-    /// Returns the staged ceremony, which must be this one.
-    fn staged<'r>(&self, root: &'r v1::DescribeRootResponse) -> anyhow::Result<&'r v1::StagedRoot> {
-        let Some(staged) = &root.staged else {
-            return Err(conflict("the order is no longer staged; run the command again"));
-        };
-        if RootOrderFile::parse(&staged.order)?.order() != self.order() {
-            return Err(conflict(format!(
-                "{} has staged another order; run this command with an empty directory to \
-                 continue or cancel it",
-                staged.starter
-            )));
-        }
-        Ok(staged)
-    }
-
-    fn check_current(&self, root: &v1::DescribeRootResponse) -> anyhow::Result<()> {
-        let remedy = match root.staged {
-            Some(_) => self.staged(root).map(|_| "add --cancel, then start again")?,
-            None => "start again",
-        };
-        match why_outdated(self.order(), root, now_ms()?)? {
-            None => Ok(()),
-            Some(why) => Err(conflict(format!(
-                "{} cannot be used, because {why}; {remedy} with a new directory",
-                shown(&self.dir.path(Directory::ORDER))
-            ))),
-        }
-    }
-
-    /// Stages a key, and returns the state afterwards.
-    async fn stage(
-        &self,
-        approvals: Vec<v1::Approval>,
-        restage: bool,
-    ) -> anyhow::Result<v1::DescribeRootResponse> {
+    async fn stage(&self, approvals: Vec<v1::Approval>, restage: bool) -> anyhow::Result<()> {
         let path = self.options.passphrase_file.clone();
         let passphrase = path.map(|path| read_line(Some(path), "passphrase")).transpose()?;
         let request = || v1::StageRootRequest {
@@ -236,54 +177,20 @@ impl<'a> Ceremony<'a> {
         let staged = idempotent::send(|| client.stage_root(request())).await;
         let staged = staged.context(retry_advice("staging the new root key failed"))?;
         say!("staged root key {}", plain(&staged.root_key.unwrap_or_default().label));
-        self.describe().await
+        Ok(())
     }
 
-    /// Returns the staged key's handout, which it first saves if necessary. Stages another key if
-    /// the first is lost, and updates `root`.
-    async fn hand_out(&self, root: &mut v1::DescribeRootResponse) -> anyhow::Result<Handout> {
-        let staged = self.staged(root)?;
-        let key = staged.root_key.clone().unwrap_or_default();
-        let saved = self.dir.handout(self.order())?;
-        let saved = saved.filter(|saved| saved.keys.command_key.public[..] == key.command_key[..]);
-        let survey = Survey::of(&self.client, &root.members, &key).await;
-        if survey.holder.is_none() {
-            if saved.is_some() && !self.options.restage {
-                return Err(lost(&survey));
-            }
-            say!("no node holds the staged key {}; staging another", plain(&key.label));
-            let approvals = staged.approvals.clone();
-            *root = self.stage(approvals, true).await?;
-            say!(
-                "warning: root key {0} will never be used. Whoever confirmed it must confirm \
-                 again, delete share-{0}.txt, recovery-bundle-{0} and audit-key-{0}.pem, and \
-                 replace their off-site copies",
-                plain(&key.label)
-            );
-        } else if let Some(saved) = saved {
-            return Ok(saved);
-        }
-        let (_, text, _) = self.wait_for_nodes(root).await?;
-        let handout = handout::parse(&text)?;
-        ensure!(handout.order == *self.order(), "the node's handout is for another order");
-        self.dir.write(&self.dir.path(Directory::HANDOUT), &text)?;
-        Ok(handout)
-    }
-
-    /// Waits until the data nodes hold the staged key. Returns a client of one of them, its
-    /// handout, and the nodes of `--without` that lack the key.
-    async fn wait_for_nodes(
-        &self,
-        root: &v1::DescribeRootResponse,
-    ) -> anyhow::Result<(Client, String, Vec<u64>)> {
-        let key = self.staged(root)?.root_key.clone().unwrap_or_default();
+    /// Waits until the data nodes hold the staged key.
+    async fn wait_for_nodes(&mut self, root: &v1::DescribeRootResponse) -> anyhow::Result<()> {
+        let key = staged(self.order(), root)?.root_key.clone().unwrap_or_default();
         let deadline = Instant::now() + Duration::from_secs(self.options.wait).max(FETCH_WAIT_MIN);
         let mut report_at = Instant::now() + PROGRESS_INTERVAL;
         loop {
             let mut survey = Survey::of(&self.client, &root.members, &key).await;
-            let Some((client, handout)) = survey.holder.take() else { return Err(lost(&survey)) };
+            let Some(holder) = survey.holder.take() else { return Err(conflict(lost(&survey))) };
             let Some(missing) = survey.missing(&self.without) else {
-                return Ok((client, handout, survey.lacking.into_keys().collect()));
+                (self.holder, self.lacking) = (Some(holder), survey.lacking.into_keys().collect());
+                return Ok(());
             };
             if Instant::now() >= deadline {
                 return Err(conflict(format!(
@@ -299,21 +206,16 @@ impl<'a> Ceremony<'a> {
         }
     }
 
-    async fn switch(
-        &self,
-        root: &v1::DescribeRootResponse,
-        handout: &Handout,
-        confirmations: &Signatures,
-        report: &mut Report,
-    ) -> anyhow::Result<()> {
-        let (holder, _, lacking) = self.wait_for_nodes(root).await?;
+    async fn switch(&mut self, Facts { root, confirmations, .. }: &Facts) -> anyhow::Result<()> {
+        let found = self.holder.as_ref().zip(self.handout.as_ref());
+        let ((holder, _), handout) = found.context("the plan has not found the staged key")?;
         let request = v1::SwitchRootRequest {
             command_key: handout.keys.command_key.public.to_vec().into(),
             confirmations: confirmations.values().map(signature).collect(),
             without_node_ids: self.without.clone(),
             ..Default::default()
         };
-        let client = self.context.slow(&holder);
+        let client = self.context.slow(holder);
         let switched = idempotent::send(|| client.switch_root(request.clone())).await;
         let switched = switched.context(retry_advice("the switch to the new root key failed"))?;
         say!("switched to root key {}", RootLabel::of(&handout.keys.command_key));
@@ -322,19 +224,18 @@ impl<'a> Ceremony<'a> {
             Effect::for_now(false, switched.pending_in).table(&mut text)?;
             String::from_utf8(text)?.lines().for_each(|line| say!("{line}"));
         }
+        let report = &mut self.report;
         report.switch_index = Some(switched.state_index);
-        report.nodes_without_key = lacking;
+        report.nodes_without_key = std::mem::take(&mut self.lacking);
         report.former_hsm_object = Some(root.hsm_object_id.clone()).filter(|id| !id.is_empty());
         Ok(())
     }
 
     /// Shows the progress after the switch until the old keys are retired or `--wait` has passed.
-    async fn follow_rewrap(
-        &self,
-        mut root: v1::DescribeRootResponse,
-        mut report: Report,
-    ) -> anyhow::Result<Report> {
-        let rotation = self.rotation(&root).context("the node does not show the switch")?.clone();
+    async fn follow_rewrap(&self, mut root: v1::DescribeRootResponse) -> anyhow::Result<Report> {
+        let mut report = self.report.clone();
+        let rotation =
+            rotation(self.order(), &root).context("the node does not show the switch")?.clone();
         let mut confirmed = rotation.confirmed_by;
         let handout = self.dir.handout(self.order())?;
         let label = |handout: &Handout| RootLabel::of(&handout.keys.command_key).to_string();
@@ -397,6 +298,85 @@ impl<'a> Ceremony<'a> {
     }
 }
 
+impl<'g> Hosts<Goal<'g>> for Ceremony<'_> {
+    async fn look(&mut self, look: Look, facts: &mut Facts) -> anyhow::Result<()> {
+        let names = |signed: &Signatures| signed.keys().map(ToString::to_string).collect();
+        match (look, Recovery::of(self.context, &self.dir, self.file.order())) {
+            (Look::Root, _) => (facts.root, facts.now_ms) = (self.describe().await?, now_ms()?),
+            (Look::Approvals, _) => {
+                facts.approvals = self.dir.approvals(self.order())?;
+                self.report.approved(names(&facts.approvals));
+            }
+            (Look::StagedKey, _) => {
+                let staged = staged(self.order(), &facts.root)?;
+                let key = staged.root_key.clone().unwrap_or_default();
+                let is_current =
+                    |one: &Handout| one.keys.command_key.public[..] == key.command_key[..];
+                self.handout = self.dir.handout(self.order())?.filter(is_current);
+                let survey = Survey::of(&self.client, &facts.root.members, &key).await;
+                facts.lost = survey.holder.is_none().then(|| lost(&survey));
+                facts.has_handout = self.handout.is_some();
+                self.report
+                    .approved(staged.approvals.iter().map(|one| one.operator.clone()).collect());
+            }
+            (Look::Confirmations, _) => {
+                let handout = self.handout.as_ref().context("the plan has saved no handout")?;
+                facts.confirmations = self.dir.confirmations(handout)?;
+                self.report.label = Some(RootLabel::of(&handout.keys.command_key).to_string());
+                self.report.handout = Some(self.dir.path(Directory::HANDOUT));
+                self.report.confirmed(names(&facts.confirmations));
+            }
+            (Look::Nodes, _) => self.wait_for_nodes(&facts.root).await?,
+            (Look::AdminKey, Some(recovery)) => recovery.check_key()?,
+            (Look::AdminHasKey, Some(recovery)) => {
+                recovery.check_admin_has_key(self.options.compromise.admin_csr.as_deref())?;
+            }
+            (Look::NewAdmin, Some(recovery)) => match recovery.client_after_switch().await? {
+                Some(client) => self.client = client,
+                None => {
+                    facts.is_admin_elsewhere = true;
+                    self.report.rewrap = Some(v1::RewrapProgress::default().into());
+                }
+            },
+            (Look::AdminKey | Look::AdminHasKey | Look::NewAdmin, None) => {}
+        }
+        Ok(())
+    }
+
+    async fn perform(&mut self, step: Step, facts: &Facts) -> anyhow::Result<Option<State>> {
+        match step {
+            Step::Stage => {
+                self.stage(facts.approvals.values().map(signature).collect(), false).await?
+            }
+            Step::Restage => {
+                let staged = staged(self.order(), &facts.root)?;
+                let label = plain(&staged.root_key.clone().unwrap_or_default().label);
+                say!("no node holds the staged key {label}; staging another");
+                self.stage(staged.approvals.clone(), true).await?;
+                say!(
+                    "warning: root key {label} will never be used. Whoever confirmed it must \
+                     confirm again, delete share-{label}.txt, recovery-bundle-{label} and \
+                     audit-key-{label}.pem, and replace their off-site copies"
+                );
+            }
+            Step::SaveHandout => {
+                let (_, text) = self.holder.as_ref().context("the plan has asked no node")?;
+                let handout = handout::parse(text)?;
+                ensure!(handout.order == *self.order(), "the node's handout is for another order");
+                self.dir.write(&self.dir.path(Directory::HANDOUT), text)?;
+                self.handout = Some(handout);
+            }
+            Step::SaveCredential => {
+                let staged = staged(self.order(), &facts.root)?;
+                self.recovery().iter().try_for_each(|recovery| recovery.save_credential(staged))?;
+            }
+            Step::Switch => self.switch(facts).await?,
+            Step::Follow => self.report = self.follow_rewrap(facts.root.clone()).await?,
+        }
+        Ok(None)
+    }
+}
+
 fn new_order(
     root: &v1::DescribeRootResponse,
     options: &CeremonyOptions,
@@ -439,11 +419,6 @@ fn download(
     Ok(file)
 }
 
-fn is_quorum(group: &Group, signatures: &Signatures) -> bool {
-    let signed = group.members.iter().filter(|person| signatures.contains_key(&person.name));
-    signed.count() >= usize::from(group.threshold)
-}
-
 fn signature(approval: &Approval) -> v1::Approval {
     v1::Approval {
         operator: approval.operator.to_string(),
@@ -451,9 +426,9 @@ fn signature(approval: &Approval) -> v1::Approval {
     }
 }
 
-fn lost(survey: &Survey) -> anyhow::Error {
+fn lost(survey: &Survey) -> String {
     let nodes = survey.missing(&[]).unwrap_or_default();
-    conflict(match survey.is_incomplete {
+    match survey.is_incomplete {
         true => format!(
             "no node that responds holds the staged root key ({nodes}); run the command again \
              when the others respond. Add --restage only if they have stopped, because everybody \
@@ -463,12 +438,7 @@ fn lost(survey: &Survey) -> anyhow::Error {
             "no node holds the staged root key, as after a restart of all data nodes ({nodes}); \
              run the command with --restage, and have everybody confirm the new handout"
         ),
-    })
-}
-
-/// Returns an error with the exit code of a state conflict.
-fn conflict(message: impl Into<twinkeep_client::Detail>) -> anyhow::Error {
-    Error::Precondition(message.into()).into()
+    }
 }
 
 fn retry_advice(what: &'static str) -> Advice {

@@ -7,8 +7,11 @@ mod describe;
 mod directory;
 mod driver;
 mod exposure;
+#[cfg(test)]
+mod interrupted;
 mod nodes;
 mod order;
+mod plan;
 mod report;
 #[cfg(test)]
 mod tests;

@@ -27,7 +27,7 @@ pub(super) enum State {
     Cancelled,
 }
 
-#[derive(Debug, Serialize)]
+#[derive(Clone, Debug, Serialize)]
 pub(super) struct Report {
     pub(super) state: State,
     order_number: u64,
@@ -53,7 +53,7 @@ pub(super) struct Report {
     new_admin: Option<String>,
 }
 
-#[derive(Debug, Serialize)]
+#[derive(Clone, Debug, Serialize)]
 struct People {
     threshold: u8,
     names: Vec<String>,

@@ -8,14 +8,14 @@ use super::directory::{Directory, Temporary};
 use super::order::{Wish, why_outdated};
 use super::report::{Report, State};
 
-const EXPIRES_MS: u64 = 1_800_000_000_000;
+pub(super) const EXPIRES_MS: u64 = 1_800_000_000_000;
 
 fn person(name: &str, n: u8) -> Operator {
     parse_operator(name, &format!("age1{n:058}:{}", hex::encode([n; 32]))).unwrap()
 }
 
 /// Describes a cluster with the operators ann, bob and cy, of whom two must approve.
-fn cluster() -> v1::DescribeRootResponse {
+pub(super) fn cluster() -> v1::DescribeRootResponse {
     let operator = |(name, n): (&str, u8)| v1::RootOperator {
         name: name.to_owned(),
         public_key: public_key(&person(name, n)),
@@ -51,7 +51,7 @@ fn shares(holders: Vec<Operator>, threshold: u8) -> Wish {
     Wish { holders, share_threshold: Some(threshold), ..Wish::default() }
 }
 
-fn order(wish: &Wish) -> RootOrder {
+pub(super) fn order(wish: &Wish) -> RootOrder {
     wish.order(&cluster(), EXPIRES_MS).unwrap()
 }
 
