@@ -194,8 +194,11 @@ fn backup_without_its_log_is_refused_and_a_cancel_keeps_the_settings() -> anyhow
          mv my-old/setup/cluster.~1~ my-old/setup/cluster; {SETUP} --volume my-old
          grep 127.0.1.9:5432 my-old/twinkeepd.toml"
     ))?;
-    let accepted = format!("{KILL}; rm -r my-old/data; {restore} --accept-loss");
-    shell.exits(&accepted, 0, &["cluster.~1~/replaced/cluster.toml, differs"]).map(drop)
+
+    // A restore keeps them too, also at its second attempt.
+    shell.exits(&format!("{KILL}; rm -r my-old/data; {restore}"), 1, &["its log is missing"])?;
+    shell.exits(&format!("{restore} --accept-loss"), 0, &["has used this host's cluster file"])?;
+    shell.succeeds("grep 127.0.1.9:5432 my-old/twinkeepd.toml").map(drop)
 }
 
 #[test]

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use anyhow::Context as _;
 use twinkeep_cli_base::ui::output::shown;
 
+use super::super::output_dir::OutputDir;
 use super::{CLUSTER_FILE, OUTPUT};
 use crate::work_dir::WorkDir;
 
@@ -27,6 +28,26 @@ pub(super) fn set_aside(dir: &WorkDir) -> anyhow::Result<PathBuf> {
     let aside = free_name(dir, OUTPUT)?;
     fs::rename(&out, &aside)?;
     Ok(aside.join(FOLDER).join(CLUSTER_FILE))
+}
+
+/// Returns the cluster file that this host last had as a node of `cluster`. An attempt to restore
+/// may have set it aside.
+pub(super) fn own_file(dir: &WorkDir, cluster: &str) -> anyhow::Result<Option<String>> {
+    let aside = (1..).map(|number| format!("{OUTPUT}.~{number}~"));
+    let mut outputs: Vec<_> = aside.take_while(|name| dir.path(name).exists()).collect();
+    outputs.push(OUTPUT.to_owned());
+    for out in outputs.iter().rev() {
+        let id = dir.read(&format!("{out}/{}", OutputDir::CLUSTER_ID))?;
+        if id.is_some_and(|id| id.trim() == cluster)
+            && !dir.path(out).join(OutputDir::RESTORING).exists()
+        {
+            return match dir.read(&format!("{out}/{FOLDER}/{CLUSTER_FILE}"))? {
+                None if out == OUTPUT => dir.read(CLUSTER_FILE),
+                copy => Ok(copy),
+            };
+        }
+    }
+    Ok(None)
 }
 
 /// Tells whether the user has returned to the earlier output directory, and the node does not have

@@ -128,7 +128,21 @@ impl Setup {
         {
             layout.stop(&own)?;
         }
-        let text = self.cluster_file(layout, saved, keys, flags)?;
+        // The saved copy lacks the settings that were changed since it was made.
+        let is_usable = |text: &String| {
+            ClusterFile::parse(text)
+                .is_ok_and(|file| file.nodes.len() == 1 && own_node(&file).is_ok())
+        };
+        let current =
+            replaced::own_file(dir, &keys.bundles[0].cluster.to_string())?.filter(is_usable);
+        let saved_text = saved.read(CLUSTER_FILE)?;
+        let text = self.cluster_file(
+            layout,
+            saved,
+            current.as_ref().or(saved_text.as_ref()),
+            keys,
+            flags,
+        )?;
         let adopted = Adopted::take(layout, source, saved, flags).await?;
         let text = backup::allow(&text, source, layout).await.context("--backup")?;
         ClusterFile::parse(&text).context("the saved cluster file does not suit this host")?;
@@ -139,9 +153,17 @@ impl Setup {
         let copy = has_earlier.then(|| replaced::set_aside(dir)).transpose()?;
         let out = OutputDir::open(out)?;
         out.write(&out.path(OutputDir::RESTORING), "")?;
-        if let Some((copy, own)) = copy.zip(dir.read(CLUSTER_FILE)?)
+        if current.is_some() && saved_text.is_some() && current != saved_text {
+            let item = format!(
+                "The restore has used this host's cluster file, which differs from the saved one, \
+                 {}.",
+                shown(&saved.setup.join(CLUSTER_FILE))
+            );
+            Restored::note(&out, &item)?;
+        } else if let Some((copy, own)) = copy.zip(dir.read(CLUSTER_FILE)?)
+            && current.is_none()
             && own != text
-            && Some(own) != saved.read(CLUSTER_FILE)?
+            && Some(own) != saved_text
         {
             let item = format!(
                 "This host's earlier cluster file, {}, differs from the saved one. Copy the \
@@ -162,17 +184,17 @@ impl Setup {
         Ok(adopted)
     }
 
-    /// Returns the saved cluster file with this host's address, paths and way to run the node.
+    /// Returns the cluster file `text` with this host's address, paths and way to run the node.
     fn cluster_file(
         &self,
         layout: &Layout,
         saved: &Saved,
+        text: Option<&String>,
         keys: &Keys,
         flags: &RestoreFlags,
     ) -> anyhow::Result<String> {
-        let text = saved.read(CLUSTER_FILE)?;
         let name = shown(&saved.setup.join(CLUSTER_FILE));
-        let old = text.as_deref().map(ClusterFile::parse).transpose();
+        let old = text.map(|text| ClusterFile::parse(text)).transpose();
         let old = old.with_context(|| format!("{name} is not valid"))?;
         ensure!(
             old.as_ref().is_none_or(|old| old.nodes.len() == 1),
@@ -182,7 +204,7 @@ impl Setup {
         let fresh =
             layout.cluster_file(&address, &Default::default(), self.allow_credential_on_disk);
         let fresh: DocumentMut = fresh.parse()?;
-        let mut file = match &text {
+        let mut file = match text {
             // The parser's error would quote the file.
             Some(text) => text.replace("\r\n", "\n").parse().ok().context("it is not TOML")?,
             None => with_operators(fresh.clone(), keys),
