@@ -215,7 +215,11 @@ fn container_gets_its_settings_back_after_two_cancelled_restores() -> anyhow::Re
          {SETUP} --volume my-old; {KILL}; mkdir copy; cp -a backup/snapshots copy"
     ))?;
     for _ in 0..2 {
-        let restore = format!("{SETUP} --volume my-old --restore saved --backup $PWD/copy");
+        // Bootstrap cannot undo this change of the address.
+        let restore = format!(
+            "{SETUP} --volume my-old --restore saved --backup $PWD/copy \
+             --address 127.0.1.2"
+        );
         shell.exits(&format!("mv my-old/data data; {restore}"), 1, &["its log is missing"])?;
         shell.succeeds(
             "cd my-old; rm -r data setup/cluster; mv ../data .; mv setup/cluster{.~1~,}",
@@ -229,7 +233,7 @@ fn container_gets_its_settings_back_after_two_cancelled_restores() -> anyhow::Re
     shell.succeeds("grep '# edited' my-old/setup/cluster.toml.~2~")?;
     shell.succeeds(&format!("{SETUP} --volume my-old --foreground >log 2>&1 &"))?;
     let is_node = "grep -x twinkeepd /proc/$(cat my-old/twinkeepd.pid)/comm";
-    eventually(|| shell.succeeds(&format!("cat log; grep 'is ready at' log; {is_node}")))?;
+    eventually(|| shell.succeeds(&format!("cat log; {is_node}; twinkeep decrypt hello.enc")))?;
     shell.succeeds("grep 127.0.1.9:5432 my-old/twinkeepd.toml")?;
     shell.succeeds("test ! -e my-old/setup/cluster/replaced").map(drop)
 }

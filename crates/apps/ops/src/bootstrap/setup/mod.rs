@@ -116,6 +116,9 @@ impl Setup {
              cancel the restore as in docs/operations/restore.md"
         );
         let is_complete = layout.setup.join(COMPLETE).exists();
+        if self.foreground && layout.has_node() && replaced::is_cancelled(&layout.setup) {
+            replaced::put_back_node(&layout)?;
+        }
         let is_restore_cancelled = replaced::is_cancelled(&layout.setup);
         let is_unchanged = is_complete && restored.is_none() && !is_restore_cancelled;
         if is_unchanged && self.foreground && layout.has_node() {

@@ -4,9 +4,11 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
-use twinkeep_cli_base::ui::output::shown;
+use twinkeep_cli_base::ui::output::{replace, shown};
+use twinkeep_files::input;
 
 use super::super::output_dir::OutputDir;
+use super::layout::Layout;
 use super::{CLUSTER_FILE, OUTPUT};
 use crate::work_dir::WorkDir;
 
@@ -14,12 +16,20 @@ use crate::work_dir::WorkDir;
 pub(super) const PORTABLE: [&str; 2] = ["audit.pem", "aws-region"];
 /// The folder in the earlier output directory that has the files that the restore overwrites.
 const FOLDER: &str = "replaced";
+/// The node's configuration, and bootstrap's record of it.
+const NODE_FILES: [&str; 2] = ["twinkeepd.toml", "twinkeepd.toml.generated"];
 
 /// Renames the output directory, with copies of those files in it. Returns the cluster file's copy.
-pub(super) fn set_aside(dir: &WorkDir) -> anyhow::Result<PathBuf> {
+pub(super) fn set_aside(layout: &Layout, dir: &WorkDir) -> anyhow::Result<PathBuf> {
     // After a cancel, the earlier copies may still be the host's only own files.
     put_back(dir)?;
     let out = dir.path(OUTPUT);
+    for name in NODE_FILES {
+        let (path, copy) = (layout.config_file(name), out.join(FOLDER).join(name));
+        if layout.volume().is_some() && path.exists() && !copy.exists() {
+            dir.write(&copy, &input::text(&path)?)?;
+        }
+    }
     for name in PORTABLE.into_iter().chain([CLUSTER_FILE]) {
         if let Some(text) = dir.read(name)? {
             dir.write(&out.join(FOLDER).join(name), &text)?;
@@ -71,6 +81,23 @@ pub(super) fn put_back(dir: &WorkDir) -> anyhow::Result<()> {
             .with_context(|| format!("cannot write {}", shown(&path)))?;
     }
     Ok(())
+}
+
+/// Completes a cancel for a volume whose node is stopped. Nothing then has to be applied, so
+/// nothing can keep a container from starting.
+pub(super) fn put_back_node(layout: &Layout) -> anyhow::Result<()> {
+    let dir = layout.open()?;
+    let copy = |name: &str| dir.read(&format!("{OUTPUT}/{FOLDER}/{name}"));
+    if copy(NODE_FILES[0])?.is_none() {
+        return Ok(());
+    }
+    put_back(&dir)?;
+    for name in NODE_FILES {
+        if let Some(text) = copy(name)? {
+            replace(&layout.config_file(name), text.as_bytes(), 0o644)?;
+        }
+    }
+    finish_cancel(&dir)
 }
 
 /// Records that the node has its earlier settings again.

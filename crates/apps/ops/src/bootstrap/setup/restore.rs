@@ -150,7 +150,7 @@ impl Setup {
         let out = dir.path(OUTPUT);
         let has_earlier =
             out.join(OutputDir::CLUSTER_ID).exists() && !out.join(OutputDir::RESTORING).exists();
-        let copy = has_earlier.then(|| replaced::set_aside(dir)).transpose()?;
+        let copy = has_earlier.then(|| replaced::set_aside(layout, dir)).transpose()?;
         let out = OutputDir::open(out)?;
         out.write(&out.path(OutputDir::RESTORING), "")?;
         if current.is_some() && saved_text.is_some() && current != saved_text {
