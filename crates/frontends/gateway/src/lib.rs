@@ -29,6 +29,7 @@ mod client;
 pub mod alibaba;
 mod audit;
 pub mod aws;
+mod detached;
 mod drain;
 mod encoding;
 mod error;

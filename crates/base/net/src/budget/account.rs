@@ -209,6 +209,18 @@ impl Account {
     pub(super) fn close(&self) {
         self.is_closed.store(true, Relaxed);
         self.task.wake();
+        self.room.notify_waiters();
+    }
+
+    /// Waits until the ledger has closed the connection.
+    pub(super) async fn closed(&self) {
+        loop {
+            let changed = self.room.notified();
+            if self.is_closed() {
+                return;
+            }
+            changed.await;
+        }
     }
 
     fn response_bytes(&self) -> usize {

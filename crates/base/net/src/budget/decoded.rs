@@ -2,7 +2,8 @@
 //! hundred, so the allocator measures it, for every format alike.
 
 use std::future::poll_fn;
-use std::pin::Pin;
+use std::pin::{Pin, pin};
+use std::sync::Arc;
 use std::task::Poll;
 
 use twinkeep_sysmem::heap;
@@ -20,16 +21,24 @@ impl Charge {
     }
 
     /// Runs a call that decodes its request itself, and charges each step as [`Self::decode`] does.
-    /// After `None`, the call must be dropped at once.
+    /// After `None`, the call must be dropped at once. A large call also ends with `None` if the
+    /// ledger closes its connection later, since it is then no longer counted.
     pub async fn drive<T>(
         mut self,
         free_bytes: impl Fn() -> usize,
         mut call: Pin<&mut impl Future<Output = T>>,
     ) -> Option<T> {
-        poll_fn(|context| match heap::growth(|| call.as_mut().poll(context)) {
-            (Poll::Ready(response), _) => Poll::Ready(Some(response)),
-            (_, grown) if self.grow_or_close(grown.saturating_sub(free_bytes())) => Poll::Pending,
-            _ => Poll::Ready(None),
+        let account = Arc::clone(&self.account);
+        let mut closed = pin!(account.closed());
+        poll_fn(|context| {
+            let (polled, grown_bytes) = heap::growth(|| call.as_mut().poll(context));
+            if polled.is_pending()
+                && (!self.grow_or_close(grown_bytes.saturating_sub(free_bytes()))
+                    || self.bytes() >= UNIT_BYTES && closed.as_mut().poll(context).is_ready())
+            {
+                return Poll::Ready(None);
+            }
+            polled.map(Some)
         })
         .await
     }
@@ -37,7 +46,7 @@ impl Charge {
     /// Closing another connection would free memory too late, since all calls that are ready
     /// would be decoded first.
     #[inline]
-    fn grow_or_close(&mut self, bytes: usize) -> bool {
+    pub(super) fn grow_or_close(&mut self, bytes: usize) -> bool {
         if bytes >= UNIT_BYTES
             && let Some(ledger) = &self.account.port.ledger
             && !ledger.admit(&self.account, bytes)

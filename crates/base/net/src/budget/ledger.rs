@@ -147,10 +147,17 @@ impl Ledger {
         (self.observer)(Event::Held(state.held_bytes));
     }
 
-    /// Tells whether a connection may hold `bytes` more, and closes it if they exceed a share.
+    /// Tells whether a connection may hold `bytes` more. Closes it if they exceed a share, unless
+    /// another caller holds more of that share.
     pub(super) fn admit(&self, account: &Account, bytes: usize) -> bool {
         let owner = account.owner.get().unwrap_or(&self.unknown);
-        if let Some(limit) = owner.exceeded_with(bytes).filter(|_| !account.is_closed()) {
+        let holds_more = |other: &Entry| {
+            Arc::ptr_eq(&other.owner.instance, &owner.instance)
+                && other.owner.own.held() > owner.own.held() + bytes
+        };
+        if let Some(limit) = owner.exceeded_with(bytes).filter(|_| !account.is_closed())
+            && (limit != Limit::Instance || !self.state.lock().entries.values().any(holds_more))
+        {
             self.close(account, limit);
         }
         !account.is_closed()

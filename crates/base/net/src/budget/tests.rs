@@ -1,4 +1,5 @@
 use std::convert::Infallible;
+use std::pin::pin;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
@@ -321,4 +322,19 @@ async fn stranger_is_cut_off_at_its_first_trailers() {
         let mut socket = Metered::new(&wire[..], &account);
         assert_eq!(socket.read(&mut [0; 64]).await.is_ok(), is_read);
     }
+}
+
+#[tokio::test]
+async fn decoded_request_beyond_a_share_closes_its_connection_unless_another_caller_holds_more() {
+    let port = Port::new();
+    let [first, second, modest] = ["first", "second", "modest"].map(|name| port.connect(name, 1));
+    let (mut larger, _smaller) = (first.charge(200 * MIB), second.charge(INSTANCE.max - 200 * MIB));
+    assert!(!larger.grow_or_close(MIB) && first.is_closed());
+
+    let first = port.connect("first", 1);
+    let waiting = pin!(pending::<()>());
+    let mut detached = pin!(first.charge(200 * MIB).drive(|| 0, waiting));
+    assert_eq!(detached.as_mut().now_or_never(), None);
+    assert!(modest.charge(0).grow_or_close(MIB) && first.is_closed() && !second.is_closed());
+    assert_eq!(detached.now_or_never(), Some(None));
 }

@@ -33,6 +33,7 @@ use self::session::Session;
 pub(crate) use self::sts::is_sts_form;
 use crate::audit;
 use crate::client::Kind;
+use crate::detached::Detached;
 use crate::http::{BodyError, check_repeated_headers};
 use crate::limits::SIGNED_BODY_BYTES_MAX;
 
@@ -128,13 +129,12 @@ impl Aws {
         if action.kind == Kind::Use {
             return self.run(action, &head, &body).await;
         }
-        let aws = Arc::clone(self);
+        let (aws, task) = (Arc::clone(self), Detached::of(&head.extensions, &body));
         let running = Box::pin(async move { aws.run(action, &head, &body).await });
         if action.kind == Kind::Read {
             return self.operations.gate().movable(running).await;
         }
-        // In its own task, so that a disconnect cannot stop an action between two RPCs.
-        tokio::spawn(running).await.map_err(|_| Code::INTERNAL.with("the service failed"))?
+        task.run(running).await.ok_or_else(|| Code::INTERNAL.with("the service failed"))?
     }
 
     async fn run(

@@ -25,6 +25,7 @@ use super::target::{Target, Verb, arguments};
 use super::{auth, kv, status, sys, transit};
 use crate::audit;
 use crate::client::{ActionCalls, CatchUp, Kind, LocalClient, peer_as, rpc_named};
+use crate::detached::Detached;
 use crate::http::{BodyError, check_repeated_headers, read_large_body};
 use crate::json::PATH_PREFIX;
 use crate::limits::{BODY_BYTES_MAX, VAULT_AUTH_BODY_BYTES_MAX};
@@ -172,12 +173,12 @@ impl VaultApi {
             return request.run(operations).await;
         }
         let node = Arc::clone(operations);
+        let task = Detached::of(&request.head.extensions, &request.body);
         let running = Box::pin(async move { request.run(&node).await });
         if kind == Kind::Read {
             return operations.gate().movable(running).await;
         }
-        // In its own task, so that a disconnect cannot stop it between two RPCs.
-        tokio::spawn(running).await.unwrap_or_else(|_| Err(Error::internal("the service failed")))
+        task.run(running).await.unwrap_or_else(|| Err(Error::internal("the service failed")))
     }
 }
 

@@ -14,6 +14,7 @@ use std::time::Duration;
 
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
+use parking_lot::Mutex;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{sleep, timeout_at};
 use tracing::Instrument as _;
@@ -38,7 +39,9 @@ tokio::task_local! {
 /// What a request holds from its first scan to its end.
 struct Move {
     account: Arc<ScanAccount>,
-    _permits: [OwnedSemaphorePermit; 2],
+    _of_caller: OwnedSemaphorePermit,
+    /// Given up while the request waits for its rate, so that other callers need not wait too.
+    of_tenant: Mutex<Option<OwnedSemaphorePermit>>,
 }
 
 /// Tells whether every call of a method is a scan. ListMembers must work on an overloaded node, and
@@ -94,31 +97,35 @@ impl AdmittedCall {
     pub async fn begin_scan(&self) -> Result<(), CallError> {
         let Ok(moved) = MOVE.try_with(Arc::clone) else { return Ok(()) };
         let Some(account) = self.scan_account()? else { return Ok(()) };
-        let (is_first, began) = (moved.get().is_none(), deadline::now());
+        let began = deadline::now();
         let permit = async |scanner| {
             let permits = self.caches.scans.permits((scanner, self.operation.method.index));
             let taken = timeout_at(self.deadline.into(), permits.acquire_owned()).await;
             taken.ok().and_then(Result::ok).ok_or(CallError::TooManyScans)
         };
-        // The other half of the time is for the scan itself.
-        let rate =
-            || account.wait_for_rate(self.deadline.saturating_duration_since(deadline::now()) / 2);
         let waiting = async {
-            if !is_first {
-                rate().await;
-                return Ok(None);
-            }
-            let of_caller = permit(Scanner::Caller(account.caller.clone())).await?;
-            // A caller that is over its rate must not keep its tenant's other callers waiting.
-            rate().await;
-            Ok(Some([of_caller, permit(Scanner::Tenant(account.tenant)).await?]))
+            let of_caller = match moved.get() {
+                Some(moved) => {
+                    *moved.of_tenant.lock() = None;
+                    None
+                }
+                None => Some(permit(Scanner::Caller(account.caller.clone())).await?),
+            };
+            // The other half of the time is for the scan itself.
+            let longest = self.deadline.saturating_duration_since(deadline::now()) / 2;
+            account.wait_for_rate(longest).await;
+            Ok::<_, CallError>((of_caller, permit(Scanner::Tenant(account.tenant)).await?))
         };
-        let permits: Result<_, CallError> = waiting.await;
+        let permits = waiting.await;
         self.caches.scans.waits.record(deadline::now() - began);
-        if let Some(permits) = permits? {
-            moved.get_or_init(|| Move { account, _permits: permits });
+        let (of_caller, of_tenant) = permits?;
+        if let Some(_of_caller) = of_caller {
+            let of_tenant = Mutex::new(Some(of_tenant));
+            moved.get_or_init(|| Move { account, _of_caller, of_tenant });
             // Returns to `Gate::movable`.
             tokio::task::yield_now().await;
+        } else if let Some(moved) = moved.get() {
+            *moved.of_tenant.lock() = Some(of_tenant);
         }
         Ok(())
     }

@@ -36,6 +36,7 @@ use self::session::Session;
 use self::signature::Claim;
 use crate::audit;
 use crate::client::{Kind, signer_as};
+use crate::detached::Detached;
 use crate::http::{BodyError, check_repeated_headers, json_response};
 use crate::json::from_object;
 use crate::limits::{KEEP_SIGNED_CONNECTION, SIGNED_BODY_BYTES_MAX};
@@ -84,9 +85,8 @@ impl OpenApi {
             Ok(body) => body,
             Err(error) => return body_error(error),
         };
-        // In its own task, so that a disconnect cannot stop an action between two RPCs.
-        let operations = Arc::clone(operations);
-        let task = tokio::spawn(async move {
+        let (operations, task) = (Arc::clone(operations), Detached::of(&head.extensions, &body));
+        let running = Box::pin(async move {
             let params = parse(&head, &body);
             if !params.as_ref().is_ok_and(|params| is_read(&head, params)) {
                 return self.respond(&operations, &head, &body, params).await;
@@ -98,7 +98,8 @@ impl OpenApi {
                 async move { self.respond(&operations, &head, &body, parse(&head, &body)).await };
             gate.movable(Box::pin(read)).await
         });
-        task.await.unwrap_or_else(|_| Code::INTERNAL.with("the service failed").into_response())
+        let response = task.run(running).await;
+        response.unwrap_or_else(|| Code::INTERNAL.with("the service failed").into_response())
     }
 
     async fn respond(
