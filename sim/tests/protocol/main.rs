@@ -40,7 +40,7 @@ use twinkeep_sim::event_log::EventLog;
 use twinkeep_sim::seeds::{Invocation, SeedResult, Simulation};
 use twinkeep_sim::system;
 use twinkeep_state::command::Command;
-use twinkeep_testkit::records::{INSTANCE, create_instance};
+use twinkeep_testkit::records::{INSTANCE, LEASE_MS, create_instance};
 use twinkeep_testkit::tier;
 
 use crate::faults::Faults;
@@ -130,7 +130,9 @@ fn prepare(seed: u64, log: &str) -> Prepared {
     let mut world = World::new(first, profiles, event_log.clone());
     world.note(format_args!("timing profiles: {profiles:?}"));
     let nodes = if resizing::SEEDS.contains(&seed) { &resizing::NODES[..1] } else { &NODES[..] };
-    world.begin(nodes, initial_version(seed));
+    // A short lease expires within short faults. Slow disks need the default one.
+    let lease_ms = (!slow_disks::SEEDS.contains(&seed)).then(|| LEASE_MS * profiles.fault_scale());
+    world.begin(nodes, initial_version(seed), lease_ms);
     let is_in_sync =
         |world: &World| world.running.keys().all(|node| mode(world, *node) == Mode::Sync);
     assert!(world.until(HEALING_MAX, is_in_sync), "a cluster in which nothing goes wrong begins");
@@ -140,12 +142,16 @@ fn prepare(seed: u64, log: &str) -> Prepared {
 }
 
 /// Returns the version at which a seed's cluster begins. In the membership scenarios, every other
-/// cluster begins without membership approvals.
+/// cluster begins without membership approvals. One in four clusters with random faults is at the
+/// version that a rolling upgrade passes through.
 fn initial_version(seed: u64) -> ClusterVersion {
-    let changes_members = (resizing::SEEDS.start..hostile_witness::SEEDS.end).contains(&seed);
-    match changes_members && seed / SIMULATION.seeds_per_process % 2 == 1 {
-        true => ClusterVersion(23),
-        false => ClusterVersion::NEWEST,
+    let group = seed / SIMULATION.seeds_per_process;
+    if (resizing::SEEDS.start..hostile_witness::SEEDS.end).contains(&seed) && group % 2 == 1 {
+        ClusterVersion(23)
+    } else if Case::of(seed).is_none() && group % 4 == 2 {
+        ClusterVersion::OLDEST_SERVED
+    } else {
+        ClusterVersion::NEWEST
     }
 }
 

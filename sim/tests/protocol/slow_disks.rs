@@ -32,6 +32,9 @@ pub(crate) fn run(scenario: &mut Scenario<'_>, seed: u64) -> Result<(), Violatio
         remove_second_nodes(scenario)?;
     }
     let (world, is_mixed) = (&mut *scenario.world, seed.is_multiple_of(3));
+    if !world.until(STEADY, |world| stale_node(world).is_none()) {
+        return Err(format!("a node gets no first lease: {}", describe_nodes(world)));
+    }
     let mut sample = || match world.random.random_range(0..4) {
         0 => SYNC_MS_MAX,
         1 => world.random.random_range(0..=SYNC_MS_MAX / 8),
@@ -71,6 +74,12 @@ fn leader(world: &World) -> Option<(u64, u64)> {
     leaders.map(|(status, node)| (status.term, node)).max()
 }
 
+/// Returns a data node that has no freshness lease.
+fn stale_node(world: &World) -> Option<u64> {
+    let mut data = world.running.iter().filter(|(node, _)| **node != WITNESS);
+    data.find(|(_, running)| running.node.freshness() != Freshness::Fresh).map(|(node, _)| *node)
+}
+
 /// Overlapping writes through random data nodes.
 #[derive(Default)]
 struct Writes {
@@ -95,6 +104,9 @@ impl Writes {
             leaders.dedup();
             if are_disks_equal && self.failed > 0 {
                 return Err(format!("a write failed without a fault: {}", describe_nodes(world)));
+            }
+            if let Some(node) = stale_node(world).filter(|_| are_disks_equal) {
+                return Err(format!("the lease of node {node} has expired without a fault"));
             }
         }
         match self.acknowledged {
@@ -140,7 +152,8 @@ impl Writes {
         Ok(())
     }
 
-    /// Lets 20 ms pass, and checks that every data node could still serve crypto calls.
+    /// Lets 20 ms pass, and checks that no disk is called hung, and that every data node could
+    /// still serve crypto calls.
     fn run(&mut self, scenario: &mut Scenario<'_>) -> Result<(), Violation> {
         (0..20).try_for_each(|_| scenario.step(false))?;
         let world = &mut *scenario.world;
@@ -158,6 +171,9 @@ impl Writes {
             }
             false
         });
+        if let Some(node) = world.running.keys().find(|node| world.is_disk_hung(**node)) {
+            return Err(format!("node {node} calls its slow disk hung"));
+        }
         let has_expired = |node: &u64| match world.running[node].node.freshness() {
             Freshness::Fresh => false,
             Freshness::Stale { age } => age.is_none_or(|age| age >= GRACE),

@@ -32,7 +32,7 @@ use twinkeep_sim::system;
 use twinkeep_state::apply::Trust;
 use twinkeep_state::command::{Batch, Command, Genesis, Proposal, SignedBatch, StandingChange};
 use twinkeep_storage::{Identity, LogDb, SnapshotStore, StateDb};
-use twinkeep_testkit::records::{LEASE_MS, cluster_record, create_key, node_record};
+use twinkeep_testkit::records::{cluster_record, create_key, node_record};
 
 use crate::clock::{Clocks, Processor, TICK, set_world};
 use crate::load::{OF_ANOTHER_INCARNATION, UNSIGNED};
@@ -160,7 +160,7 @@ pub(crate) enum SyncTime {
     UpTo(u64),
     /// This many milliseconds.
     Fixed(u64),
-    /// This many milliseconds, after up to as many for a sync that was in progress.
+    /// This many milliseconds. A change that arrives meanwhile waits for the next sync.
     Busy(u64),
     /// No sync completes until the setting changes.
     Hung,
@@ -172,8 +172,7 @@ impl SyncTime {
         let ms = match *setting.borrow() {
             Self::Fast | Self::Hung => random.random_range(0..=1),
             Self::UpTo(ms) => random.random_range(0..=ms),
-            Self::Fixed(ms) => ms,
-            Self::Busy(ms) => random.random_range(ms..=2 * ms),
+            Self::Fixed(ms) | Self::Busy(ms) => ms,
         };
         tokio::time::sleep(Duration::from_millis(ms)).await;
         setting.wait_for(|time| *time != Self::Hung).await.expect("machines are never dropped");
@@ -306,6 +305,12 @@ impl World {
         running.processor.run(async { running.node.health() })
     }
 
+    /// Returns whether a node calls its disk hung, by that node's clock.
+    pub(crate) fn is_disk_hung(&self, number: u64) -> bool {
+        let running = &self.running[&number];
+        running.processor.run(async { running.node.is_disk_hung() })
+    }
+
     /// Advances time until a result arrives; `None` if the machine was killed first.
     pub(crate) fn answered<T>(&mut self, mut asked: PendingReply<T>) -> Option<T> {
         let end = self.now + RESPONSE_MAX;
@@ -392,8 +397,13 @@ impl World {
         self.machines.get_mut(&node).expect("it has joined").is_retired = true;
     }
 
-    /// Initializes a cluster in which all of `nodes` vote.
-    pub(crate) fn begin(&mut self, nodes: &[(u64, &'static str)], version: ClusterVersion) {
+    /// Initializes a cluster in which all of `nodes` vote. Without a lease, it has the default one.
+    pub(crate) fn begin(
+        &mut self,
+        nodes: &[(u64, &'static str)],
+        version: ClusterVersion,
+        freshness_lease_ms: Option<u32>,
+    ) {
         for (node, zone) in nodes {
             self.add_machine(*node, zone);
         }
@@ -408,7 +418,7 @@ impl World {
             cluster: ClusterRecord {
                 version,
                 preferred_zone,
-                freshness_lease_ms: Some(LEASE_MS * self.profiles.fault_scale()),
+                freshness_lease_ms,
                 ..cluster_record(CLUSTER, COMMAND_KEY, OPERATOR_KEY)
             },
             node: self.machines[&1].record.clone(),
@@ -516,8 +526,13 @@ impl World {
         processor.handle().spawn(async move {
             loop {
                 queued.notified().await;
-                SyncTime::pass(&mut sync_time, &mut random).await;
-                writing.write_queued();
+                if !matches!(*sync_time.borrow(), SyncTime::Busy(_)) {
+                    SyncTime::pass(&mut sync_time, &mut random).await;
+                    writing.write_queued();
+                } else if let Some(write) = writing.begin_write() {
+                    SyncTime::pass(&mut sync_time, &mut random).await;
+                    write();
+                }
             }
         });
         let (tell, fatal) = oneshot::channel();
