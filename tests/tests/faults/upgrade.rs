@@ -35,14 +35,14 @@ async fn encrypt(client: &Client, key_id: String) -> anyhow::Result<Bytes> {
     Ok(client.encrypt(request).await.context("Encrypt")?.ciphertext)
 }
 
-async fn decrypt(client: &Client, ciphertext: Bytes) -> anyhow::Result<()> {
+pub(crate) async fn decrypt(client: &Client, ciphertext: Bytes) -> anyhow::Result<()> {
     let request = v1::DecryptRequest { ciphertext, ..Default::default() };
     ensure!(client.decrypt(request).await.context("Decrypt")?.plaintext == PLAINTEXT);
     Ok(())
 }
 
 /// Creates keys until `stop` closes, and returns a ciphertext of each.
-async fn write(
+pub(crate) async fn write(
     client: Client,
     request: v1::CreateKeyRequest,
     stop: watch::Receiver<()>,
@@ -57,7 +57,11 @@ async fn write(
 }
 
 /// Encrypts and decrypts until `stop` closes, and returns the number of calls.
-async fn read(client: Client, key_id: String, stop: watch::Receiver<()>) -> anyhow::Result<u64> {
+pub(crate) async fn read(
+    client: Client,
+    key_id: String,
+    stop: watch::Receiver<()>,
+) -> anyhow::Result<u64> {
     let mut calls = 0;
     while stop.has_changed().is_ok() {
         decrypt(&client, encrypt(&client, key_id.clone()).await?).await?;
@@ -103,6 +107,14 @@ async fn roll(cluster: &mut Cluster, programs: &Path) -> anyhow::Result<()> {
     Ok(())
 }
 
+/// Raises the cluster version, and lets the load run at the new one.
+async fn raise(client: &Client) -> anyhow::Result<()> {
+    let raised = client.raise_cluster_version(v1::RaiseClusterVersionRequest::default()).await?;
+    ensure!((raised.from, raised.to) == (PREVIOUS_VERSION, ClusterVersion::NEWEST.0), "{raised:?}");
+    sleep(Duration::from_secs(1)).await;
+    Ok(())
+}
+
 /// Returns the directories of the previous release's programs and of this checkout's.
 fn releases() -> anyhow::Result<(PathBuf, PathBuf)> {
     let previous = std::env::var_os("TWINKEEP_TEST_PREVIOUS").context("run `make test-upgrade`")?;
@@ -112,10 +124,10 @@ fn releases() -> anyhow::Result<(PathBuf, PathBuf)> {
 }
 
 /// Zone a is upgraded, and its leader's disk hangs. Every majority then needs nodes of the previous
-/// release, and those are upgraded while the disk still hangs.
+/// release. Those are upgraded, and the version is raised, while the disk still hangs.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs the previous release: run `make test-upgrade`"]
-async fn rolling_upgrade_continues_while_a_disk_hangs() -> anyhow::Result<()> {
+async fn rolling_upgrade_and_raise_fail_no_call_while_a_disk_hangs() -> anyhow::Result<()> {
     let (previous, current) = releases()?;
     let mut cluster = Cluster::start_from(Some(&previous), &[]).await?;
     cluster.use_programs(&current);
@@ -141,13 +153,20 @@ async fn rolling_upgrade_continues_while_a_disk_hangs() -> anyhow::Result<()> {
     for node in cluster.nodes().iter().filter(|node| node.zone != first.zone) {
         restart(&cluster, node, &current).await.with_context(|| node.name.clone())?;
     }
+    raise(&cluster.client_at("app", cluster.node("b1")?)?.with_deadline(CALL_MAX)).await?;
+    // The node with the hung disk passes from markers to the watermark under load.
+    disk.block(false);
+    let client = cluster.client_at("app", first)?.with_deadline(CALL_MAX);
+    until(async || {
+        let key = client.create_key(cluster.new_key()?).await?.key.context("no key")?;
+        encrypt(&client, key.key_id).await
+    })
+    .await?;
     drop(running);
     let (ciphertexts, calls) = (writer.await??, reader.await??);
     ensure!(ciphertexts.len() > 10 && calls > 100, "too little load: {calls} calls");
 
-    disk.block(false);
     cluster.until_caught_up().await?;
-    let client = cluster.client_at("app", first)?;
     client.require_state_index(app.state_index());
     for ciphertext in ciphertexts {
         decrypt(&client, ciphertext).await?;
@@ -174,9 +193,7 @@ async fn rolling_upgrade_and_rollback_fail_no_call_and_lose_no_key() -> anyhow::
         block_in_place(|| cluster.twinkeep(&["audit", "verify", &audit]))?;
     }
     roll(&mut cluster, current).await.context("second upgrade")?;
-    let raised = app.raise_cluster_version(v1::RaiseClusterVersionRequest::default()).await?;
-    ensure!((raised.from, raised.to) == (PREVIOUS_VERSION, ClusterVersion::NEWEST.0), "{raised:?}");
-    sleep(Duration::from_secs(1)).await;
+    raise(&app).await?;
     drop(running);
 
     let (ciphertexts, calls) = (writer.await??, reader.await??);
