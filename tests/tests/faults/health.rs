@@ -40,7 +40,7 @@ fn hang_disk(cluster: &Cluster, node: &str) -> anyhow::Result<File> {
 }
 
 /// Delays each of a node's syncs until the result is dropped.
-fn delay_syncs(cluster: &Cluster, node: &str, millis: u32) -> anyhow::Result<File> {
+pub(crate) fn delay_syncs(cluster: &Cluster, node: &str, millis: u32) -> anyhow::Result<File> {
     let path = cluster.path(&format!("{node}/sync-delay"));
     fs::write(&path, millis.to_string())?;
     let control = File::open(path)?;
@@ -219,23 +219,14 @@ async fn slow_promotion_of_a_hung_disk_does_not_stop_writes() -> anyhow::Result<
     eventually(|| cluster.succeeds(&promote)).map(drop)
 }
 
+/// [`crate::slow_disks`] adds load, time limits and slower disks.
 #[tokio::test(flavor = "multi_thread")]
 async fn leader_is_kept_and_elected_when_syncs_take_200_ms() -> anyhow::Result<()> {
-    leader_is_kept_and_elected(200).await
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn slow_leader_is_kept_and_elected_when_syncs_take_a_second() -> anyhow::Result<()> {
-    leader_is_kept_and_elected(1_000).await
-}
-
-/// Slow disks used to lose a healthy leader, and then to elect none.
-async fn leader_is_kept_and_elected(sync_ms: u32) -> anyhow::Result<()> {
     let cluster = Cluster::small_with(&["--sync-delay"]).await?;
     let leader = cluster.until_mode(v1::ReplicationMode::Sync).await?;
     let term = cluster.status().await?.term;
     let create = "twinkeep --timeout 30 key create";
-    let delays = ["a1", "b1", "w"].map(|node| delay_syncs(&cluster, node, sync_ms));
+    let delays = ["a1", "b1", "w"].map(|node| delay_syncs(&cluster, node, 200));
     let _delays = delays.into_iter().collect::<anyhow::Result<Vec<_>>>()?;
     cluster.succeeds(create)?;
     ensure!(cluster.status().await?.term == term, "there was an election");

@@ -14,6 +14,7 @@ mod revocation;
 mod rollback;
 mod root_key;
 mod saturation;
+mod slow_disks;
 mod slow_false_alarms;
 mod slow_secret_rotation;
 mod stalled_disk;
