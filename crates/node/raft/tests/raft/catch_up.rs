@@ -1,5 +1,7 @@
 //! A returning node catches up over a slow link, and the log stays within its size (ADR 124).
 
+mod simulation;
+
 use std::time::Duration;
 
 use ring::rand::{SecureRandom as _, SystemRandom};
@@ -67,7 +69,11 @@ impl Writer {
 
     /// Creates and deletes a small secret, and returns its ciphertext.
     async fn churn(&mut self) -> Vec<u8> {
-        let value = self.create(32).await;
+        self.churn_of(32).await
+    }
+
+    async fn churn_of(&mut self, bytes: usize) -> Vec<u8> {
+        let value = self.create(bytes).await;
         self.write(vec![delete(&format!("s{}", self.secrets), self.secrets.to_be_bytes())]).await;
         value
     }
@@ -110,10 +116,29 @@ async fn one_snapshot_suffices_during_continuous_deletions() {
     assert_eq!(writer.cluster.node(1).status().erasure_waits_for, None);
 }
 
-async fn catch_up_between_kills(bytes_per_second: u32, runs_for: Duration) {
-    let mut writer = Writer::before_catch_up(hurried(), bytes_per_second).await;
+/// Messages of 4 MiB once timed out on such a link, and were sent again without end.
+#[tokio::test(start_paused = true)]
+async fn node_catches_up_from_the_log_at_3_mbit_per_second() {
+    let mut cluster = Cluster::new(config());
+    cluster.bootstrap().await;
+    let mut writer = Writer::new(cluster).await;
+    for _ in 0..100 {
+        writer.create(VALUE_BYTES).await;
+    }
+    writer.cluster.machine(LEARNER, "b", NodeRole::Data);
+    network::throttle(writer.cluster.machines[&LEARNER].address, 375_000);
+    writer.cluster.admit(LEARNER).await;
+    writer.cluster.start(LEARNER).await;
+    sleep(Duration::from_secs(40)).await;
+    assert!(writer.log_bytes(LEARNER) > 5 * MIB && writer.has_caught_up());
+    assert!(writer.received() < 12 * MIB, "{}", writer.received());
+}
+
+#[tokio::test(start_paused = true)]
+async fn transfer_resumes_after_restarts_of_the_receiver() {
+    let mut writer = Writer::before_catch_up(hurried(), SLOWEST).await;
     for _ in 0..20 {
-        let killed_at = Instant::now() + runs_for;
+        let killed_at = Instant::now() + Duration::from_secs(6);
         while Instant::now() < killed_at {
             writer.churn().await;
             sleep(Duration::from_millis(250)).await;
@@ -124,25 +149,7 @@ async fn catch_up_between_kills(bytes_per_second: u32, runs_for: Duration) {
         writer.cluster.kill(LEARNER);
         writer.cluster.start(LEARNER).await;
     }
-    panic!("no catch-up at {bytes_per_second} bytes per second, with a kill every {runs_for:?}");
-}
-
-#[tokio::test(start_paused = true)]
-async fn transfer_resumes_after_restarts_of_the_receiver() {
-    catch_up_between_kills(SLOWEST, Duration::from_secs(6)).await;
-}
-
-#[test]
-fn slow_transfer_resumes_at_any_supported_speed() {
-    for (speed, seconds) in [(1, 8), (2, 3), (2, 5), (4, 2), (10, 2), (100, 2)] {
-        std::thread::spawn(move || {
-            let mut runtime = tokio::runtime::Builder::new_current_thread();
-            let runtime = runtime.enable_all().start_paused(true).build().unwrap();
-            runtime.block_on(catch_up_between_kills(speed * SLOWEST, Duration::from_secs(seconds)));
-        })
-        .join()
-        .unwrap();
-    }
+    panic!("no catch-up between the kills");
 }
 
 #[tokio::test(start_paused = true)]

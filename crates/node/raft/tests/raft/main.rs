@@ -9,6 +9,7 @@
 mod catch_up;
 mod disk;
 mod network;
+mod slow_disk;
 mod support;
 
 mod durability;

@@ -18,6 +18,7 @@ use twinkeep_net::transport::{Arrival, Listener, Network, Socket, simulate};
 
 /// Bytes that one end can write before the other end reads.
 const BUFFER_BYTES: usize = 256 << 10;
+const TIMER_STEP: Duration = Duration::from_millis(1);
 
 thread_local! {
     /// The listeners of this thread's test.
@@ -39,6 +40,13 @@ pub(crate) fn throttle(address: SocketAddr, bytes_per_second: u32) {
     LINKS.with_borrow_mut(|links| links.insert(address, link));
 }
 
+/// Delivers nothing to a throttled listener for a while, and refuses no connection.
+pub(crate) fn cut(address: SocketAddr, time: Duration) {
+    LINKS.with_borrow_mut(|links| {
+        links.get_mut(&address).unwrap().busy_until = Instant::now() + time;
+    });
+}
+
 /// Returns the bytes that a listener has received since it was throttled.
 pub(crate) fn received(address: SocketAddr) -> u64 {
     LINKS.with_borrow(|links| links[&address].received)
@@ -57,7 +65,8 @@ async fn relay(client: DuplexStream, server: DuplexStream, to: SocketAddr) -> io
                     + Duration::from_secs(bytes as u64) / link.bytes_per_second;
                 Some(link.busy_until)
             });
-            if let Some(arrival) = arrival {
+            // A timer takes at least a millisecond, which would limit a fast link.
+            if let Some(arrival) = arrival.filter(|at| *at > Instant::now() + TIMER_STEP) {
                 sleep_until(arrival).await;
             }
             to_server.write_all(&packet[..bytes]).await?;

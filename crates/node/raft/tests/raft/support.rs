@@ -39,7 +39,7 @@ use twinkeep_state::command::{Batch, Command, Genesis, Proposal, SignedBatch, St
 use twinkeep_storage::{Identity, LogDb, SnapshotStore, StateDb};
 use twinkeep_testkit::records::cluster_record;
 
-use crate::disk;
+use crate::{disk, slow_disk};
 
 pub(crate) const CLUSTER: ClusterId = ClusterId::from_bytes([0xc1; 16]);
 
@@ -263,10 +263,20 @@ pub(crate) struct Running {
 pub(crate) fn stores(folder: &Path, number: u64, test_signer: Arc<TestSigner>) -> Stores {
     let identity = Identity { cluster: CLUSTER, node: id(number) };
     let log = LogDb::open(&folder.join("log"), identity).unwrap();
+    stores_with(Arc::new(log), folder, number, test_signer)
+}
+
+fn stores_with(
+    log: Arc<LogDb>,
+    folder: &Path,
+    number: u64,
+    test_signer: Arc<TestSigner>,
+) -> Stores {
+    let identity = Identity { cluster: CLUSTER, node: id(number) };
     let state = StateDb::open(&folder.join("state"), identity).unwrap();
     Stores {
         me: NodeIdentity { cluster: CLUSTER, incarnation: Incarnation::FIRST, node: id(number) },
-        log: Arc::new(log),
+        log,
         state: Arc::new(state),
         snapshots: Arc::new(SnapshotStore::open(&folder.join("snapshots"), CLUSTER).unwrap()),
         roster: Roster::new(NodeId::FIRST, Vec::new()),
@@ -287,6 +297,8 @@ pub(crate) struct Cluster {
     /// The tasks that shut down killed nodes.
     ending: Mutex<BTreeMap<u64, JoinHandle<()>>>,
     is_trusting: bool,
+    /// Whether the logs are those of [`slow_disk`]. Set it before a node starts.
+    pub(crate) has_slow_disks: bool,
     /// The version at which the cluster is initialized.
     version: ClusterVersion,
 }
@@ -317,6 +329,7 @@ impl Cluster {
             running,
             ending,
             is_trusting: false,
+            has_slow_disks: false,
             version: record().version,
         }
     }
@@ -417,13 +430,17 @@ impl Cluster {
             partitions: Arc::clone(&self.partitions),
         });
         let trust = Trust { cluster: CLUSTER, genesis_key: machine.pinned_key };
-        let stores = Stores {
-            roster,
-            trust,
-            ..stores(&machine.folder, number, machine.test_signer.clone())
+        let (folder, signer) = (&machine.folder, machine.test_signer.clone());
+        let stores = if self.has_slow_disks {
+            let log = slow_disk::open_log(folder, Identity { cluster: CLUSTER, node: id(number) });
+            stores_with(log, folder, number, signer)
+        } else {
+            let stores = stores(folder, number, signer);
+            tokio::spawn(disk::pace_clock(Arc::downgrade(&stores.log)));
+            stores
         };
+        let stores = Stores { roster, trust, ..stores };
         let (log, state) = (Arc::clone(&stores.log), Arc::clone(&stores.state));
-        tokio::spawn(disk::pace_clock(Arc::downgrade(&log)));
         let (role, config) = (machine.role, self.config.clone());
         let boot_id = [7; 16];
         let parts = Parts { role, config, stores, wire, clock, boot_id };
@@ -436,8 +453,11 @@ impl Cluster {
         let (mut running, tls) = self.open(number).await.unwrap();
         let listener = network().listen(self.machines[&number].address).await.unwrap();
         let connections = incoming(listener, tls.server().unwrap(), Limits::default());
-        let server = Server::builder().add_routes(running.node.peer_service());
-        let serving = async move { server.serve_with_incoming(connections).await.unwrap() };
+        let (folder, routes) = (self.machines[&number].folder.clone(), running.node.peer_service());
+        let service =
+            tower::service_fn(move |call| slow_disk::serve(folder.clone(), routes.clone(), call));
+        let serving = Server::builder().serve_with_incoming(service, connections);
+        let serving = async move { serving.await.unwrap() };
         running.server = Some(tokio::spawn(serving));
         running.node.run();
         self.running.insert(number, running);
