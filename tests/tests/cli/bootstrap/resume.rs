@@ -234,13 +234,14 @@ fn slow_bootstrap_names_each_obstacle_and_continues_once_it_is_removed() -> anyh
     eventually(|| shell.exits(&format!("{BOOTSTRAP} --wait 1"), 1, &["it is a member, but"]))?;
     shell.succeeds("rm -r Ann*/a2/data")?;
     shell.exits(BOOTSTRAP, 1, &["first run `twinkeep cluster remove 4`"])?;
+    ensure!(!shell.path("Ann's hosts/a2/data").exists(), "a host was changed before the refusal");
 
     // As in docs/operations/maintenance.md: a2 is replaced on its host, and the witness at a new
     // address.
     for (node, edit) in [("a2", ""), ("w", "/^w .*address/s/3[.]11/3.12/")] {
         shell.succeeds(&format!("{OPS} cluster remove {node} --yes"))?;
         shell.succeeds(&format!(
-            "node-service stop {node}; rm -r Ann*/{node}/data; sed -i '{edit}' prod.toml"
+            "node-service stop {node}; rm -rf Ann*/{node}/data; sed -i '{edit}' prod.toml"
         ))?;
         shell.exits(BOOTSTRAP, 7, &["0 of 2"])?;
         shell.succeeds("approve ann; approve bob")?;

@@ -177,7 +177,7 @@ impl<'a> Goal<'a> {
         files.is_restoring || (matches!(self.start, Start::Restore(..)) && !files.is_restored())
     }
 
-    /// Refuses what the output directory and the hosts show. Changes nothing.
+    /// Refuses what the output directory and the hosts show. Only starts a stopped node.
     fn check_hosts(&self, seen: &Observed<Self>) -> Planned<'a> {
         look!(seen, Look::Files);
         let (Facts { files, nodes, .. }, out) = (&seen.facts, shown(self.out));
@@ -201,6 +201,10 @@ impl<'a> Goal<'a> {
         }
         for node in 0..self.cluster.nodes.len() {
             look!(seen, Look::Host(node));
+            // The cluster may need this node for its quorum, above all if a later host is down.
+            if nodes[node].is_restarting && !self.is_restoring(files) {
+                step!(seen, Step::FinishRestart(node));
+            }
         }
         if let Some(id) = files.cluster_id.as_ref().filter(|_| !self.is_restoring(files)) {
             ensure!(

@@ -220,11 +220,22 @@ fn revocation_that_an_old_node_backs_up_during_a_restore_is_not_lost() {
     }
 }
 
+#[test]
+fn interrupted_restart_is_finished_although_a_later_host_is_down() {
+    let given = Given::new();
+    let mut trial = Trial::new(given.growth(), Schedule::new());
+    trial.fake.machine(0).is_restarting = true;
+    trial.fake.machine(2).is_down = true;
+    let goal = trial.fake.goal;
+    assert!(trial.run(&goal).is_err_and(|text| text.contains("connection refused")));
+    assert!(!trial.fake.machine(0).is_restarting);
+}
+
 /// Tells whether a step may precede the first look at the running cluster, which depends on it.
 fn opens_the_cluster(step: Step, had_cluster: bool) -> bool {
     match step {
         Step::Configure(_) | Step::StartFirst | Step::BeginRestore | Step::Restore => !had_cluster,
-        Step::Initialize | Step::CleanUp | Step::CreateOps | Step::FinishRestart(_) => true,
+        Step::Initialize | Step::CleanUp | Step::CreateOps => true,
         Step::SaveRestored | Step::Unseal(_) | Step::IssueCallers => true,
         _ => false,
     }
@@ -272,8 +283,10 @@ fn no_change_precedes_a_refusal_that_could_have_been_known() {
                 make(&mut trial.fake);
                 let (goal, had_cluster) = (trial.fake.goal, world.has_data_node());
                 let (ended, steps) = (trial.run(&goal), &trial.last_run);
-                let is_needed =
-                    |step: &Step| *needs_cluster && opens_the_cluster(*step, had_cluster);
+                let is_needed = |step: &Step| {
+                    matches!(step, Step::FinishRestart(_))
+                        || *needs_cluster && opens_the_cluster(*step, had_cluster)
+                };
                 assert!(steps.iter().all(is_needed), "{steps:?} precede `{refusal}`");
                 match ended {
                     Err(text) => assert!(text.contains(refusal), "{refusal}: {text}"),
