@@ -33,6 +33,10 @@ pub(super) struct Connection {
     /// Vault's address, such as `https://vault.example.com:8200`.
     #[arg(long, env = "VAULT_ADDR", hide_env_values = true, value_name = "URL")]
     vault_addr: Uri,
+    /// Accept an `http://` address of another host, although keys and secrets are then sent
+    /// unencrypted.
+    #[arg(long)]
+    vault_allow_http: bool,
     #[command(flatten)]
     tls: Tls,
     /// The namespace in Vault.
@@ -48,11 +52,11 @@ impl Connection {
         let host = self.vault_addr.host().unwrap_or_default().trim_matches(['[', ']']);
         let is_local = host == "localhost" || host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback());
         match self.vault_addr.scheme_str() {
-            Some("http") if !is_local => {
-                eprintln!(
-                    "twinkeep: warning: over http://, Vault sends keys and secrets unencrypted"
-                );
-            }
+            Some("http") if !is_local && !self.vault_allow_http => bail!(Usage(
+                "--vault-addr: over http://, Vault's token, keys and secrets would cross the \
+                 network unencrypted; use https:// or a tunnel, or pass --vault-allow-http"
+                    .to_owned()
+            )),
             Some("http" | "https") => {}
             _ => bail!(Usage("--vault-addr must start with https:// or http://".to_owned())),
         }
@@ -211,6 +215,25 @@ mod tests {
                 assert_eq!(error.is::<Unavailable>(), status == 503);
             }
         }
+    }
+
+    /// Opening makes no connection.
+    #[test]
+    fn unencrypted_address_of_another_host_needs_consent() {
+        #[derive(clap::Parser)]
+        struct Line {
+            #[command(flatten)]
+            connection: Connection,
+        }
+        let is_refused = |flags: &str| {
+            let words = ["migrate", "--vault-token-file=/dev/null"].into_iter();
+            let line = <Line as clap::Parser>::parse_from(words.chain(flags.split(' ')));
+            line.connection.open().is_err_and(|error| error.to_string().contains("unencrypted"))
+        };
+        assert!(is_refused("--vault-addr http://vault.invalid:8200"));
+        assert!(!is_refused("--vault-addr http://vault.invalid:8200 --vault-allow-http"));
+        assert!(!is_refused("--vault-addr https://vault.invalid:8200"));
+        assert!(!is_refused("--vault-addr http://[::1]:8200"));
     }
 
     #[test]
