@@ -1,14 +1,12 @@
 //! Findings about the nodes' clocks and the cluster time.
 
+use twinkeep_core::clock::SKEW_MAX_MS;
+
 use super::peers::pairs;
 use super::{Facts, Finding, note, warning};
 
 /// Clock skew above this is reported.
 const CLOCK_SKEW_WARNING_MS: u64 = 1_000;
-
-/// Above this skew a clock is not trusted: under a leader with such a clock, the cluster time stops
-/// advancing.
-const CLOCK_SKEW_MAX_MS: u64 = 5_000;
 
 pub(super) fn clocks(facts: &Facts) -> Vec<Finding> {
     let mut found = Vec::new();
@@ -17,8 +15,8 @@ pub(super) fn clocks(facts: &Facts) -> Vec<Finding> {
             continue;
         }
         let seconds = apart_ms / 1000;
-        let bound = CLOCK_SKEW_MAX_MS / 1000;
-        let effect = match apart_ms > CLOCK_SKEW_MAX_MS {
+        let bound = SKEW_MAX_MS / 1000;
+        let effect = match apart_ms > SKEW_MAX_MS {
             true => format!(
                 "more than {bound} s: a leader with a wrong clock stalls the cluster time, so \
                  nothing expires and no scheduled task runs"
@@ -51,7 +49,7 @@ pub(super) fn cluster_clock(facts: &Facts) -> Option<Finding> {
     let current =
         facts.nodes.iter().filter_map(|node| node.own.as_ref()).filter(|own| own.is_fresh);
     let ahead_ms =
-        current.map(|own| own.cluster_clock_ahead_ms).min().filter(|ms| *ms > CLOCK_SKEW_MAX_MS)?;
+        current.map(|own| own.cluster_clock_ahead_ms).min().filter(|ms| *ms > SKEW_MAX_MS)?;
     let text = format!(
         "the cluster time is {} s ahead of the nodes' clocks, which must have been stepped back. \
          Writes succeed, but are dated in the future; nothing expires, and admissions may be \
