@@ -283,6 +283,7 @@ async fn retention_keeps_the_end_of_a_log_that_has_not_reached_the_only_snapshot
 #[tokio::test]
 async fn forged_incarnation_is_no_failure_of_the_schedule() {
     let backup = Backup::with(json!({"continuous": true})).await;
+    backup.node.clock.stop();
     backup.lead().await;
     let folder = backup.path(&format!("disk/snapshot-log/{CLUSTER}/incarnation-9"));
     let object = folder.join(format!("{:020}_{:020}_{:016x}.log", 5, 5, 0));

@@ -297,14 +297,18 @@ impl Scheduler {
         }
     }
 
-    /// Deletes the log objects that end before an index, except for the end of the chain. The log
-    /// may not have reached the newest snapshot yet, and a restore reports an empty log as lost.
+    /// Deletes the log objects that end before an index. While the log has not reached that index,
+    /// the end of the chain stays, because a restore reports an empty log as lost.
     async fn delete_log(&self, plan: &Plan, writer: &Writer, before: u64) -> Result<(), CallError> {
         let Some(cluster) = self.load::<ClusterRecord>() else { return Ok(()) };
         let folder = folder(&*self.ports.control.view(), &cluster)?;
         let head = self.load::<LogBackup>().and_then(|log| log.head);
         let head = head.filter(|head| head.incarnation == cluster.incarnation);
-        let before = head.map_or(before, |head| head.last.min(before));
+        let before = match head.filter(|head| head.last < before) {
+            // The replicated head can be behind the bucket.
+            Some(head) if writer.log_ends(folder, before).await?.is_empty() => head.last,
+            _ => before,
+        };
         let mut count = 0;
         let result = loop {
             if let Err(error) = self.still_responsible(plan) {
