@@ -518,7 +518,7 @@ fn cluster_that_needs_a_migration_is_not_reported_as_serving() {
     let codes = found(|facts| {
         facts.cluster_version = 25;
         (1..=4).for_each(|id| report_of(facts, id).cluster_version_max = 27);
-        assert!(!crate::Report::of(facts).service.keys_usable);
+        assert!(!crate::Report::of(facts).verdict.service.keys_usable);
     });
     assert_eq!(codes, ["migration-required"]);
 }

@@ -77,7 +77,7 @@ impl Cluster {
     async fn put_departure(&self, plan: &Plan, listing_max: Duration) -> Result<(), CallError> {
         let ClusterRecord { id: cluster, incarnation, .. } = self.changes.cluster()?;
         let (control, custody) = (self.changes.control(), self.changes.custody());
-        let access = bucket::stored(&*control.view(), custody, plan.credential, &plan.bucket)?;
+        let access = stored_bucket(&*control.view(), custody, plan.credential, &plan.bucket)?;
         let writer = Writer::open(access, Arc::clone(&self.outbound)).await?;
         if let Ok(Ok(listed)) = timeout(listing_max, writer.list(cluster)).await
             && listed.iter().all(|stored| stored.name.incarnation <= incarnation)
