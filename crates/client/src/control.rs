@@ -30,6 +30,7 @@ struct Response {
     message: Box<dyn Any + Send + Sync>,
     state_index: u64,
     state_age_ms: Option<u64>,
+    is_single_zone: bool,
     checked: Result<(), ChecksumMismatch>,
 }
 
@@ -40,6 +41,10 @@ impl ResponseMessage for Response {
 
     fn state_age_ms(&self) -> Option<u64> {
         self.state_age_ms
+    }
+
+    fn is_single_zone(&self) -> bool {
+        self.is_single_zone
     }
 }
 
@@ -59,6 +64,7 @@ impl<R: RequestMessage<Response: Message + Default> + Message> Request for R {
         Ok(Response {
             state_index: message.state_index(),
             state_age_ms: message.state_age_ms(),
+            is_single_zone: message.is_single_zone(),
             checked: self.check(&message),
             message: Box::new(message),
         })
