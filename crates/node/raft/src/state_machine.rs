@@ -219,7 +219,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
             newest = blocking(|| self.snapshots.build()).ok().flatten().or(newest);
         }
         let purged = self.log.purged().map(|(_, marker)| read_log_id(&marker)).transpose()?;
-        if last(&newest) < purged {
+        if last(&newest) < purged && purged <= self.applied.last_log_id {
             // It claims no more than is purged already, so it lets no further entry be purged.
             let applied = Applied { last_log_id: purged, ..self.applied.clone() };
             newest = Some(SnapshotData::placeholder(applied));
