@@ -58,7 +58,7 @@ mod tests {
             concat!(env!("CARGO_MANIFEST_DIR"), "/src"),
             &[
                 &["limits", "encoding", "readiness"],
-                &["json", "http", "routing", "audit", "drain"],
+                &["json", "http", "routing", "audit", "detached", "drain"],
                 &["client", "sigv4"],
                 &["openapi"],
                 &["alibaba", "aws", "vault", "xks"],

@@ -268,8 +268,10 @@ async fn retention_keeps_the_end_of_a_log_that_has_not_reached_the_only_snapshot
     let backup = Backup::with(json!({"continuous": true, "keep": 1})).await;
     backup.node.clock.stop();
     backup.lead().await;
-    backup.until_shipped(backup.change()).await;
-    backup.pass(10).await;
+    let shipped = backup.change();
+    backup.until_shipped(shipped).await;
+    backup.node.clock.advance(Duration::from_secs(10));
+    until_value(|| backup.record().unwrap().head.unwrap(), |head| head.last >= shipped).await;
     backup.node.cluster.is_log_stuck.store(true, Ordering::Relaxed);
     let (earlier, index) = (backup.recorded("BackupLogDeletion").len(), backup.change());
     backup.node.clock.advance(Duration::from_secs(86_400));
