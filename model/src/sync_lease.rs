@@ -4,8 +4,8 @@
 //! although time, elections and transfers are unbounded. The holder's clock is 1% slow.
 //!
 //! A leader may stop its heartbeats and resume them at any time, which covers a resignation. Its
-//! grants and the zone's responses may be lost independently. It may stop waiting for the other zone
-//! at any time; [`crate::gate`] checks that a zone which lacks a write gets no lease.
+//! grants and the zone's responses may be lost independently. It may stop waiting for the other
+//! zone at any time; [`crate::gate`] checks that a zone which lacks a write gets no lease.
 
 use std::time::Duration;
 

@@ -1,7 +1,7 @@
 //! The watermark: one key is created in a 1+1+1 cluster whose witness lies.
 //!
-//! The witness may acknowledge an entry that it does not have, and send any watermark. As leader, it
-//! may call any entry committed, even one that a later leader replaces. Messages arrive in any
+//! The witness may acknowledge an entry that it does not have, and send any watermark. As leader,
+//! it may call any entry committed, even one that a later leader replaces. Messages arrive in any
 //! order, and a node may forget its watermark.
 
 use std::hash::{Hash, Hasher};

@@ -21,8 +21,8 @@ const PACKAGES: [&str; 8] = [
 /// Returns the path of one of our programs.
 ///
 /// `TWINKEEP_TEST_PROGRAMS` names a directory of programs that are built already. Otherwise they
-/// are in the directory of this executable's profile, and under cargo they are brought up to date first:
-/// `cargo test -p X` does not build the binaries of other packages.
+/// are in the directory of this executable's profile, and under cargo they are brought up to date
+/// first: `cargo test -p X` does not build the binaries of other packages.
 pub fn program(name: &str) -> anyhow::Result<PathBuf> {
     let folder = match std::env::var_os("TWINKEEP_TEST_PROGRAMS") {
         Some(folder) => PathBuf::from(folder),

@@ -1,5 +1,5 @@
-//! CreateKey, replicated to five nodes and synced, beside etcd's put to three and to five members on
-//! the same disk.
+//! CreateKey, replicated to five nodes and synced, beside etcd's put to three and to five members
+//! on the same disk.
 //!
 //! The nodes or members and the load share both cores: what replication costs all of them counts.
 

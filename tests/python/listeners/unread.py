@@ -120,10 +120,11 @@ def inflating(bearer, streams):
     pairs, count = field(3, b"") * 30_000, 20_000
     on_stream = message(b"\x08\x01" + field(4, field(1, wire.KEY.encode()) + pairs + wait))
     items = json.dumps({"items": [{}] * count, "minStateIndex": index}, separators=",:").encode()
+    tag_key = "/twinkeep.v1.KeyService/TagKey"
     tags = message(field(1, wire.KEY.encode()) + field(2, b"") * 30_000 + wait)
     return [
         ("gRPC", GRPC, requests(f"{CRYPTO}/Encrypt", message(pairs + wait), fields=bearer, streams=streams)),
-        ("management", GRPC, requests("/twinkeep.v1.KeyService/TagKey", tags, fields=bearer, streams=streams)),
+        ("management", GRPC, requests(tag_key, tags, fields=bearer, streams=streams)),
         ("stream", GRPC, requests(f"{CRYPTO}/CryptoStream", on_stream, fields=bearer, streams=streams)),
         ("JSON", HTTPS, requests("/v1/EncryptBatch", items, JSON, bearer, streams=streams)),
     ]

@@ -7,8 +7,8 @@
 //!
 //! If a key were used before it may be acknowledged, a zone loss could leave ciphertexts without
 //! their key. Nodes learn from the leader's messages which key versions they may use. The state
-//! holds a lower bound, the marker ([`usable_up_to`]), which a recovery sets, and so do leaders below
-//! cluster version 27.
+//! holds a lower bound, the marker ([`usable_up_to`]), which a recovery sets, and so do leaders
+//! below cluster version 27.
 
 use crate::closed_set::closed_set;
 pub use crate::record::Mode;

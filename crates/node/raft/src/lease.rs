@@ -13,7 +13,8 @@
 //!   names the reading that it counts from. The reading is older than the leader's receipt of it,
 //!   so the lease expires on the holder first.
 //! - A lease ends no later than the leader's wait for the entries that the zone lacks, so it delays
-//!   no write further. One step both extends the leases and releases entries ([`Grants::evaluate`]).
+//!   no write further. One step both extends the leases and releases entries
+//!   ([`Grants::evaluate`]).
 //! - A transfer ends the voters' election leases, so the leader first waits until all its grants
 //!   have expired, including those to itself.
 //!

@@ -207,8 +207,8 @@ impl Snapshots {
         Ok(self.state.applied()?.map_or(0, |applied| applied.index))
     }
 
-    /// Waits until no other snapshot is arriving from a peer. Replays could otherwise fill the disk.
-    /// Each peer has its own inbox, so that none can block the leader's snapshot.
+    /// Waits until no other snapshot is arriving from a peer. Replays could otherwise fill the
+    /// disk. Each peer has its own inbox, so that none can block the leader's snapshot.
     pub(crate) async fn permit(&self, peer: u64) -> Permit {
         Permit { peer, was_used: self.inbox_lock(peer).lock_owned().await }
     }

@@ -23,9 +23,9 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
 /// How often their responses are polled.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// Refuses to remove a voter if too few other voters store a new entry, if their links or disks allow no
-/// majority, or while Raft does not yet count a promoted node as a voter. Responses from before
-/// this call are ignored, because their senders may have failed since.
+/// Refuses to remove a voter if too few other voters store a new entry, if their links or disks
+/// allow no majority, or while Raft does not yet count a promoted node as a voter. Responses from
+/// before this call are ignored, because their senders may have failed since.
 pub(crate) async fn check(raft: &Node, me: NodeId, node: NodeId) -> Result<(), ClusterError> {
     let is_voter =
         raft.roster().active(node.get()).is_some_and(|it| it.standing == Standing::Voter);

@@ -299,9 +299,9 @@ pub(crate) struct SnapshotConfig {
     /// Number of log entries retained after a snapshot, so that a briefly unavailable node can
     /// catch up from the log. Default 10000.
     pub(crate) kept_entries: u64,
-    /// The size of the log's entries, in MiB, beyond which they are purged even if a node needs them
-    /// to catch up. A snapshot is also built after a quarter of this size, and `kept-entries` is
-    /// limited to an eighth. At least 32. Default 512.
+    /// The size of the log's entries, in MiB, beyond which they are purged even if a node needs
+    /// them to catch up. A snapshot is also built after a quarter of this size, and `kept-entries`
+    /// is limited to an eighth. At least 32. Default 512.
     pub(crate) log_mib: u32,
 }
 

@@ -60,7 +60,9 @@ pub(crate) async fn serve(
         tokio::select! {
             biased;
             served = serve => served,
-            never = report_machine_stats(&node, &assembly.log, &disk, &assembly.credential) => never,
+            never = report_machine_stats(&node, &assembly.log, &disk, &assembly.credential) => {
+                never
+            }
         }
     };
     tokio::pin!(work);

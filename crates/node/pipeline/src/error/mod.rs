@@ -288,8 +288,8 @@ pub enum CallError {
     TooManyScans,
     /// The instance has too many overdue writes.
     #[error(
-        "{OVERDUE_WRITES_MAX} writes of this instance have been waiting on this node for over {} s; \
-         retry later, with fewer writes in parallel",
+        "{OVERDUE_WRITES_MAX} writes of this instance have been waiting on this node for over \
+         {} s; retry later, with fewer writes in parallel",
         WRITE_OVERDUE_AFTER.as_secs()
     )]
     WritesOverdue,

@@ -144,8 +144,8 @@ impl Shared {
         }
     }
 
-    /// Waits for an entry whose sync can serve as the probe. On a slow disk that is in use, a sync of
-    /// its own would delay a write.
+    /// Waits for an entry whose sync can serve as the probe. On a slow disk that is in use, a sync
+    /// of its own would delay a write.
     async fn next_entry(&self) -> Option<u64> {
         let latest = self.probes.latest_sync();
         let (before, end) = (self.disk.appended().0, Instant::now() + PROBE_INTERVAL);

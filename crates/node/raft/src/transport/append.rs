@@ -126,8 +126,8 @@ impl PeerServer {
             return self.response(&Err(AppendError::HigherVote(greater)), starts_generation);
         }
         pause_if_no_progress(is_truncated, &request).await;
-        // A new leader's first heartbeat can be queued behind the response to its first entry, which
-        // waits for a sync. A repetition is not.
+        // A new leader's first heartbeat can be queued behind the response to its first entry,
+        // which waits for a sync. A repetition is not.
         let repetition = request.entries.is_empty().then(|| request.clone());
         let repeated = async {
             let Some(request) = repetition else { return std::future::pending().await };

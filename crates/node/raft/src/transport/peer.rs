@@ -41,7 +41,8 @@ pub(crate) struct Peer {
     heartbeat: Mutex<Option<Instant>>,
     /// Flushes the newest replication session.
     wakeup: Mutex<Arc<Wakeup>>,
-    /// The last entry of the last snapshot for it, until it has caught up, and the call that sends it.
+    /// The last entry of the last snapshot for it, until it has caught up, and the call that sends
+    /// it.
     pub(super) transfer: Mutex<Option<(u64, Weak<Sending>)>>,
 }
 

@@ -257,7 +257,8 @@ impl ProgressMonitor {
         };
     }
 
-    /// Gives a surprise the stall timeout, and a voter that is steadily slow the time that it needs.
+    /// Gives a surprise the stall timeout, and a voter that is steadily slow the time that it
+    /// needs.
     fn bound_wait(&self, of: &mut Assessment, voter: &VoterSample, slack: Duration) {
         let matched = voter.matched;
         let before = std::mem::replace(&mut of.matched, matched);

@@ -13,7 +13,8 @@ use super::manifest::{Digest, Manifest, Signed};
 use super::{Snapshot, SnapshotError, SnapshotStore};
 use crate::disk::{self, IoContext};
 
-/// Begins like a work folder's name, so that the previous release deletes an inbox after a rollback.
+/// Begins like a work folder's name, so that the previous release deletes an inbox after a
+/// rollback.
 pub(super) const PREFIX: &str = "work-inbox-";
 const INDEX_FILE: &str = "index";
 

@@ -228,7 +228,8 @@ fn write() -> impl Strategy<Value = (Vec<u8>, Option<Vec<u8>>)> {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
 
-    /// Scans and batches of lookups match a model map, both inside a transaction and after its commit.
+    /// Scans and batches of lookups match a model map, both inside a transaction and after its
+    /// commit.
     #[test]
     fn scans_read_like_a_map(
         stored in prop::collection::vec(write(), 0..12),

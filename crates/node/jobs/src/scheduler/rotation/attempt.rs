@@ -423,8 +423,8 @@ impl<'a> Attempt<'a> {
             .map_or(Ok(()), |zone| Err(CallError::RotationNeedsZone(zone)))
     }
 
-    /// Fails unless every zone has the pending password. A step also succeeds without a zone that is
-    /// late, or was marked unavailable meanwhile.
+    /// Fails unless every zone has the pending password. A step also succeeds without a zone that
+    /// is late, or was marked unavailable meanwhile.
     async fn check_every_zone_has_it(&self) -> Result<(), CallError> {
         let (control, deadline) = (&self.node.ports.control, deadline::after(DEADLINE_DEFAULT));
         control.catch_up(deadline).await?;
