@@ -202,7 +202,7 @@ impl<'a> Goal<'a> {
         for node in 0..self.cluster.nodes.len() {
             look!(seen, Look::Host(node));
             // The cluster may need this node for its quorum, above all if a later host is down.
-            if nodes[node].is_restarting && !self.is_restoring(files) {
+            if nodes.get(node).is_some_and(|it| it.is_restarting) && !self.is_restoring(files) {
                 step!(seen, Step::FinishRestart(node));
             }
         }
