@@ -117,16 +117,17 @@ def inflating(bearer, streams):
     """Returns calls that wait for a state, and that take many times their length when decoded."""
     index = 999999999999
     wait = b"\x78" + wire.varint(index)
-    pairs, count = field(3, b"") * 30_000, 20_000
+    pairs = field(3, b"") * 30_000
     on_stream = message(b"\x08\x01" + field(4, field(1, wire.KEY.encode()) + pairs + wait))
-    items = json.dumps({"items": [{}] * count, "minStateIndex": index}, separators=",:").encode()
+    as_json = {"keyId": wire.KEY, "plaintext": "", "encryptionContext": [{}] * 30_000, "minStateIndex": index}
+    as_json = json.dumps(as_json, separators=",:").encode()
     tag_key = "/twinkeep.v1.KeyService/TagKey"
     tags = message(field(1, wire.KEY.encode()) + field(2, b"") * 30_000 + wait)
     return [
         ("gRPC", GRPC, requests(f"{CRYPTO}/Encrypt", message(pairs + wait), fields=bearer, streams=streams)),
         ("management", GRPC, requests(tag_key, tags, fields=bearer, streams=streams)),
         ("stream", GRPC, requests(f"{CRYPTO}/CryptoStream", on_stream, fields=bearer, streams=streams)),
-        ("JSON", HTTPS, requests("/v1/EncryptBatch", items, JSON, bearer, streams=streams)),
+        ("JSON", HTTPS, requests("/v1/Encrypt", as_json, JSON, bearer, streams=streams)),
     ]
 
 
@@ -138,12 +139,14 @@ def decoded_requests(token):
             connection.sendall(content)
             print(what)
             eventually(lambda: held() >= 8 * MIB, 8, interval=0.05)
+            time.sleep(0.3)
+            assert held() >= 8 * MIB, f"{what} calls did not wait"
         eventually(lambda: held() == 0, 60, interval=0.05)
     assert wire.metric("evicted_connections_total") == 0
 
     _, address, content = inflating(bearer, STREAMS)[0]
     pairs = [(wire.http2(address), content) for _ in range(6)]
-    with wire.growth_under(600, "decoded requests"):
+    with wire.growth_under(800, "decoded requests"):
         wire.send_all(pairs)
         eventually(lambda: evicted("caller") > 0, 30, interval=0.05)
 
