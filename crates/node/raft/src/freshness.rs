@@ -25,6 +25,7 @@ use std::time::Duration;
 
 use minicbor::{Decode, Encode};
 use parking_lot::{Mutex, RwLock};
+use tokio::sync::Notify;
 use tokio::time::Instant;
 use twinkeep_core::clock::{Clock, UnixMs};
 use twinkeep_core::control::{Guarantee, is_off};
@@ -121,6 +122,9 @@ pub struct Lease {
     pub(crate) persisting: Mutex<()>,
     /// When an operator told this node to keep serving, and for how long.
     kept_serving: Mutex<Option<(Moment, Duration)>>,
+    /// Ends the pause between two renewals. A step of the wall clock expires the lease, but does
+    /// not advance that timer.
+    pub(crate) found_expired: Notify,
 }
 
 impl Lease {
@@ -133,6 +137,7 @@ impl Lease {
             is_given_up: AtomicBool::new(false),
             persisting: Mutex::default(),
             kept_serving: Mutex::default(),
+            found_expired: Notify::new(),
         }
     }
 

@@ -33,10 +33,11 @@ fn host() -> anyhow::Result<Option<Workstation>> {
 }
 
 /// Each process caches the clock file for a second, so a renewal can reach a node that is still on
-/// the earlier day. The second step brings the next hourly check, which sees a single clock.
+/// the earlier day. The second step brings the next hourly check, which sees a single clock. A step
+/// also expires the node's freshness lease, so the caller waits until every process has seen it.
 fn set_day(shell: &Workstation, day: u64) -> anyhow::Result<()> {
     let set = |hours| format!("echo +{hours}h >clock.new; mv clock.new clock");
-    shell.succeeds(&format!("{}; sleep 3; {}", set(day * 24), set(day * 24 + 2))).map(drop)
+    shell.succeeds(&format!("{}; sleep 3; {}; sleep 3", set(day * 24), set(day * 24 + 2))).map(drop)
 }
 
 /// Waits until both certificates are valid on a day.

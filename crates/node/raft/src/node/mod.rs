@@ -415,7 +415,11 @@ impl Node {
     #[must_use]
     pub fn freshness(&self) -> Freshness {
         let length = self.shared.replication.freshness_lease();
-        self.shared.fresh.freshness(length, &*self.shared.clock)
+        let freshness = self.shared.fresh.freshness(length, &*self.shared.clock);
+        if freshness != Freshness::Fresh {
+            self.shared.fresh.found_expired.notify_waiters();
+        }
+        freshness
     }
 
     /// Waits until every node that may use keys has applied an entry or has lost its freshness

@@ -8,7 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::future::try_join_all;
 use tokio::sync::oneshot;
-use tokio::time::{Instant, sleep, sleep_until, timeout};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tonic::Code;
 use twinkeep_peer_proto::v1 as pb;
 use twinkeep_peer_proto::v1::return_lease_response::Result as Reply;
@@ -179,7 +179,8 @@ impl Shared {
                 sleep(RETRY_PAUSE).await;
             } else if reader == Reader::Lease {
                 self.fresh.extend(sent);
-                sleep_until(asked + length / ROUNDS).await;
+                let _ =
+                    timeout_at(asked + length / ROUNDS, self.fresh.found_expired.notified()).await;
             } else {
                 reader = Reader::Lease;
             }

@@ -47,6 +47,21 @@ async fn healthy_nodes_are_fresh_and_a_change_is_everywhere_at_once() {
     }
 }
 
+/// A step that is longer than the grace period fails calls until the lease is renewed.
+#[tokio::test(start_paused = true)]
+async fn lease_is_renewed_at_once_after_a_step_of_the_wall_clock() {
+    let cluster = Cluster::five(config()).await;
+    for node in [1, 2, 3, 4] {
+        until_fresh(&cluster, &[1, 2, 3, 4]).await;
+        sleep(LEASE * node as u32 / 17).await;
+        *cluster.machines[&node].wall_clock.stepped.lock() += Duration::from_secs(60);
+        assert_ne!(cluster.node(node).freshness(), Freshness::Fresh);
+        let stepped = Instant::now();
+        until_fresh(&cluster, &[node]).await;
+        assert!(stepped.elapsed() < LEASE / 20, "node {node}: {:?}", stepped.elapsed());
+    }
+}
+
 #[tokio::test(start_paused = true)]
 async fn the_barrier_waits_until_a_partitioned_nodes_lease_has_expired() {
     let cluster = Cluster::five(config()).await;

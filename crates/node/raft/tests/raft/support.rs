@@ -156,13 +156,15 @@ pub(crate) struct TestClock {
     started: Instant,
     /// The real time at the start, because TLS checks certificates against the machine's clock.
     started_unix: Duration,
+    /// How far the wall clock has been set ahead.
+    pub(crate) stepped: Mutex<Duration>,
 }
 
 impl TestClock {
     #[expect(clippy::disallowed_methods, reason = "certificates must be valid in real time")]
     fn start() -> Self {
         let started_unix = SystemTime::now().duration_since(UNIX_EPOCH).unwrap();
-        Self { started: Instant::now(), started_unix }
+        Self { started: Instant::now(), started_unix, stepped: Mutex::default() }
     }
 
     /// Returns a validity that covers both the real and the virtual time of a test.
@@ -173,7 +175,7 @@ impl TestClock {
 
 impl Clock for TestClock {
     fn unix_ms(&self) -> u64 {
-        self.elapsed().as_millis() as u64
+        (self.elapsed() + *self.stepped.lock()).as_millis() as u64
     }
 
     fn elapsed(&self) -> Duration {
