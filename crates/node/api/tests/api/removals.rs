@@ -343,6 +343,32 @@ async fn approval_rule_is_not_weakened_unasked() {
     }
 }
 
+/// `access revoke --all` reads a policy, and writes back its Denies. One may be added in between.
+#[tokio::test]
+async fn policy_that_changed_since_it_was_read_is_neither_replaced_nor_deleted() {
+    let node = Json::start().await;
+    let target = json!({"caller": DENIED, "name": "own", "instanceId": "main"});
+    let allow = json!({"Effect": "Allow", "Action": "kms:Encrypt", "Resource": "*"});
+    let stored = async || {
+        let listed = node.ok("admin", "ListPolicies", json!({"filter": target})).await;
+        listed["policies"][0]["document"].clone()
+    };
+    node.policy(target.clone(), json!([allow])).await;
+    let earlier = stored().await;
+    node.policy(target.clone(), json!([allow, deny(&target)])).await;
+    let current = stored().await;
+
+    let replace = |expected: &Value| json!({"target": target, "document": earlier, "replace": true, "expectedDocument": expected});
+    let delete = |expected: &Value| json!({"target": target, "expectedDocument": expected});
+    for (rpc, body) in [("PutPolicy", replace(&earlier)), ("DeletePolicy", delete(&earlier))] {
+        assert_eq!(node.reason("admin", rpc, body).await, "REVISION_MISMATCH", "{rpc}");
+        assert_eq!(stored().await, current);
+    }
+    node.ok("admin", "PutPolicy", replace(&current)).await;
+    node.ok("admin", "DeletePolicy", delete(&earlier)).await;
+    assert_eq!(node.reason("admin", "PutPolicy", replace(&earlier)).await, "REVISION_MISMATCH");
+}
+
 #[tokio::test]
 async fn secret_id_range_must_be_inside_its_roles() {
     let node = Json::start().await;

@@ -84,6 +84,9 @@ pub enum CallError {
     /// The caller's change is based on an earlier state of a login role.
     #[error("expected_etag: the login role has changed since it was read; read it again")]
     OutdatedEtag,
+    /// The caller's change is based on an earlier state of a policy.
+    #[error("expected_document: the policy has changed since it was read; read it again")]
+    OutdatedPolicy,
     /// The write would remove something, and the request does not ask for that.
     #[error("this would remove {0}; to confirm that, set replace (--replace)")]
     Removes(String),

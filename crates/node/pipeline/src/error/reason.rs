@@ -142,7 +142,7 @@ impl Coded for CallError {
             | Self::UsedAlias(_)
             | Self::InstanceEndpoint => R::PermissionDenied,
             Self::Invalid(_) => R::InvalidField,
-            Self::OutdatedEtag => R::RevisionMismatch,
+            Self::OutdatedEtag | Self::OutdatedPolicy => R::RevisionMismatch,
             Self::Removes(_) => R::ReplaceRequired,
             Self::TakesAccess(_) => R::InUse,
             Self::UnrecordedCertificate(_) | Self::NeverGranted(_) => R::NotFound,

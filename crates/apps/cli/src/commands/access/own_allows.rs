@@ -14,7 +14,7 @@ type Reach = (bool, Vec<v1::PendingZone>);
 /// Removes the Allow statements from a caller's own policies, and keeps their Denies. Returns the
 /// reach of a change that is pending, if there is one.
 pub(super) async fn remove(client: &Client, caller: &str) -> anyhow::Result<Option<Reach>> {
-    // The policies are replaced, so a Deny that the responding node lacks would be lost.
+    // A node of an earlier release ignores `expected_document`.
     newest_state::require(client).await;
     let mut policies = own(client, caller).await?;
     policies.retain(|policy| policy.statements().iter().any(allows));
@@ -26,15 +26,21 @@ pub(super) async fn remove(client: &Client, caller: &str) -> anyhow::Result<Opti
 
 async fn keep_denies(client: &Client, mut policy: Policy) -> Result<Reach, Error> {
     let denies: Vec<_> = policy.statements().iter().filter(|one| !allows(one)).cloned().collect();
-    let target = Some(policy.target.wire());
+    // A Deny that was added after the read would otherwise be lost.
+    let (target, expected_document) = (Some(policy.target.wire()), policy.text);
     if denies.is_empty() {
-        let request = v1::DeletePolicyRequest { target, ..Default::default() };
+        let request = v1::DeletePolicyRequest { target, expected_document, ..Default::default() };
         let response = client.delete_policy(request).await?;
         return Ok((response.effective_everywhere, response.pending_in));
     }
     policy.document["Statement"] = denies.into();
-    let document = policy.document.to_string();
-    let request = v1::PutPolicyRequest { target, document, replace: true, ..Default::default() };
+    let request = v1::PutPolicyRequest {
+        target,
+        document: policy.document.to_string(),
+        replace: true,
+        expected_document,
+        ..Default::default()
+    };
     let response = client.put_policy(request).await?;
     Ok((response.effective_everywhere, response.pending_in))
 }

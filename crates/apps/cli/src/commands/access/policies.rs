@@ -395,6 +395,9 @@ impl Holder {
 pub(super) struct Policy {
     pub(super) target: Holder,
     pub(super) document: Value,
+    /// The document as the node returned it.
+    #[serde(skip)]
+    pub(super) text: String,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     warnings: Vec<String>,
 }
@@ -404,6 +407,7 @@ impl Policy {
         Self {
             target: Holder::of(policy.target.unwrap_or_default()),
             document: serde_json::from_str(&policy.document).unwrap_or_default(),
+            text: policy.document,
             warnings: warnings.to_vec(),
         }
     }

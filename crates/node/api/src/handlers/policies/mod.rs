@@ -120,6 +120,27 @@ fn may_list(call: &AdmittedCall, place: &PolicyLocation) -> Result<bool, CallErr
     })
 }
 
+/// Refuses a change that is based on another document than the stored one.
+fn check_expected(
+    call: &AdmittedCall,
+    place: &PolicyLocation,
+    stored: Option<&Policy>,
+    expected: &str,
+) -> Result<(), CallError> {
+    if expected.is_empty() {
+        return Ok(());
+    }
+    // The result would confirm a guess of the stored policy.
+    if !may_list(call, place)? {
+        let problem = "needs the permission ListPolicies on the target".to_owned();
+        return Err(Invalid::Text { field: "expected_document", problem }.into());
+    }
+    match stored.is_some_and(|stored| shown(place, stored).document == expected) {
+        true => Ok(()),
+        false => Err(CallError::OutdatedPolicy),
+    }
+}
+
 /// Authorizes the operation on an instance, or without one on the cluster.
 fn scope(call: &AdmittedCall, instance: Option<InstanceRef>) -> Result<InstanceId, CallError> {
     match instance {
@@ -319,6 +340,7 @@ impl Handle<op::PutPolicy> for Policies {
             (self.changes.token(call, request)?, warnings(call, &place, &policy)?);
         let (adds, may_list) = (!template.is_empty() && !request.replace, may_list(call, &place)?);
         let next = |old: Option<&Policy>| {
+            check_expected(call, &place, old, &request.expected_document)?;
             let new = addition::extended(old.filter(|_| adds), &policy, kind(&place))?;
             match removal::check(old, &new, request.replace) {
                 Err(_) if !may_list => Err(CallError::Removes(HIDDEN.to_owned())),
@@ -351,8 +373,11 @@ impl Handle<op::DeletePolicy> for Policies {
         let (place, token) =
             (place(call, request.target.as_ref(), "")?, self.changes.token(call, request)?);
         describe(call, &place, None);
+        let next = |old: Option<&Policy>| {
+            check_expected(call, &place, old, &request.expected_document).map(|()| None)
+        };
         let (Propagation { effective_everywhere, pending_in, .. }, reached) =
-            self.set(call, token, &place, |_| Ok(None)).await?;
+            self.set(call, token, &place, next).await?;
         Ok(v1::DeletePolicyResponse {
             effective_everywhere,
             pending_in,
