@@ -6,7 +6,8 @@
 //! follows their [journal](JournalEntry) and is read again only if it has missed an entry. By
 //! creation time, a changed group of keys reads its ids, and only the records of new keys.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::btree_set::Range;
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::ops::Bound::{self, Excluded, Included, Unbounded};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
@@ -227,6 +228,9 @@ struct Group {
     stamp: Option<u64>,
     /// In the order of the store.
     positions: Vec<Arc<str>>,
+    /// The same positions in their own order. One set for all groups would miss the processor's
+    /// cache at each insertion.
+    sorted: BTreeSet<Arc<str>>,
     /// Whether more entries follow the last position.
     is_partial: bool,
     /// The last entry of the journal that the positions reflect.
@@ -234,26 +238,20 @@ struct Group {
 }
 
 impl Group {
-    /// Sets or removes the position of an id, here and in `all` of the order's positions.
-    fn replace(
-        &mut self,
-        id: &str,
-        new: Option<String>,
-        all: &mut BTreeSet<Arc<str>>,
-        bytes: &AtomicUsize,
-    ) {
+    /// Sets or removes the position of an id.
+    fn replace(&mut self, id: &str, new: Option<String>, bytes: &AtomicUsize) {
         let new = new.map(Arc::<str>::from);
         let range = match self.positions.binary_search_by(|at| id_in(at).cmp(id)) {
             Ok(index) => index..index + 1,
             Err(index) => index..index,
         };
         if let Some(former) = self.positions.splice(range, new.clone()).next() {
-            all.remove(&former);
+            self.sorted.remove(&former);
             bytes.fetch_sub(POSITION_BYTES + former.len(), Relaxed);
         }
         if let Some(new) = new {
             bytes.fetch_add(POSITION_BYTES + new.len(), Relaxed);
-            all.insert(new);
+            self.sorted.insert(new);
         }
     }
 
@@ -278,13 +276,12 @@ impl Group {
 #[derive(Default)]
 pub struct Order {
     groups: Vec<Group>,
-    positions: BTreeSet<Arc<str>>,
 }
 
 impl Order {
     /// Returns up to `limit` positions that have a prefix, from a bound on.
-    pub fn walk(
-        &self,
+    pub fn walk<'a>(
+        &'a self,
         from: Bound<&str>,
         descends: bool,
         prefix: &str,
@@ -297,8 +294,16 @@ impl Order {
             (_, false) => (Included(prefix), Unbounded),
             (_, true) => (Unbounded, Excluded(end.as_str())),
         };
-        let mut range = self.positions.range::<str, _>(range);
-        let found = std::iter::from_fn(|| if descends { range.next_back() } else { range.next() });
+        let advance = |mut rest: Range<'a, Arc<str>>| {
+            Some((if descends { rest.next_back() } else { rest.next() }?, rest))
+        };
+        let ranges = self.groups.iter().map(|group| group.sorted.range::<str, _>(range));
+        let mut heads: BTreeMap<_, _> = ranges.filter_map(advance).collect();
+        let found = std::iter::from_fn(|| {
+            let (next, rest) = if descends { heads.pop_last() } else { heads.pop_first() }?;
+            heads.extend(advance(rest));
+            Some(next)
+        });
         found.take_while(|at| at.starts_with(prefix)).take(limit).map(ToString::to_string).collect()
     }
 }
@@ -326,7 +331,7 @@ impl Orders {
     ) -> Result<OwnedMutexGuard<Order>, Fault> {
         let (order, bytes) = self.used((R::KIND, instance, sort, with_destroyed));
         let mut order = order.lock_owned().await;
-        let (Order { groups, positions }, marks) = (&mut *order, R::marks(instance));
+        let (groups, marks) = (&mut order.groups, R::marks(instance));
         groups.resize_with(marks.len(), Group::default);
         let mut chunks = 0_usize;
         for (number, mark) in (0..=u8::MAX).zip(marks) {
@@ -340,7 +345,7 @@ impl Orders {
                         let position: Arc<str> = entry.position(sort).into();
                         bytes.fetch_add(POSITION_BYTES + position.len(), Relaxed);
                         group.positions.push(Arc::clone(&position));
-                        positions.insert(position);
+                        group.sorted.insert(position);
                     }
                     group.is_partial = chunk.len() == CHUNK_ROWS;
                 } else if let Some(seen) = group.journal {
@@ -349,7 +354,7 @@ impl Orders {
                     for name in names.iter().flatten() {
                         let entry = R::find(&*view, instance, name.as_str())?;
                         let new = entry.map(|entry| entry.position(sort));
-                        group.replace(name.as_str(), new, positions, &bytes);
+                        group.replace(name.as_str(), new, &bytes);
                     }
                     let count = names.map(|names| names.len());
                     group.journal = count.map(|count| seen + count as u64);
@@ -359,17 +364,17 @@ impl Orders {
                         R::fixed_ids(&*control.view(), instance, number, sort, with_destroyed)?
                 {
                     let (gone, added) = group.compare(ids);
-                    gone.iter().for_each(|id| group.replace(id, None, positions, &bytes));
+                    gone.iter().for_each(|id| group.replace(id, None, &bytes));
                     for id in added {
                         let entry = R::find(&*control.view(), instance, &id)?;
                         let new = entry.map(|entry| entry.position(sort));
-                        group.replace(&id, new, positions, &bytes);
+                        group.replace(&id, new, &bytes);
                     }
                     group.stamp = stamp;
                 } else {
                     let kept = group.positions.len().saturating_sub(16 * CHUNK_ROWS);
                     for former in group.positions.drain(kept..) {
-                        positions.remove(&former);
+                        group.sorted.remove(&former);
                         bytes.fetch_sub(POSITION_BYTES + former.len(), Relaxed);
                     }
                     if R::HAS_JOURNAL && kept == 0 {
@@ -422,6 +427,19 @@ mod tests {
         let group = Group { positions: positions.map(Arc::from).into(), ..Group::default() };
         let (gone, added) = group.compare(["a", "c", "d", "e"].map(str::to_owned).into());
         assert_eq!((gone.concat(), added.concat()), ("bg".to_owned(), "ad".to_owned()));
+    }
+
+    #[test]
+    fn walk_merges_the_groups_in_both_directions() {
+        let group = |positions: &[&str]| Group {
+            sorted: positions.iter().copied().map(Arc::from).collect(),
+            ..Group::default()
+        };
+        let groups = [&["a1", "b1", "b4"][..], &[], &["b2", "b3", "c1"]].map(group).into();
+        let order = Order { groups };
+        assert_eq!(order.walk(Unbounded, false, "b", 9), ["b1", "b2", "b3", "b4"]);
+        assert_eq!(order.walk(Excluded("b1"), false, "", 2), ["b2", "b3"]);
+        assert_eq!(order.walk(Included("b3"), true, "b", 9), ["b3", "b2", "b1"]);
     }
 
     /// Uses an order of each instance and sort in turn, and gives it a size in tenths of the limit.
