@@ -20,7 +20,8 @@ const CHECKLIST: [&str; 6] = [
     "The audit log is not in the backup. Before you wipe an old node, copy `audit` from its data \
      directory to your archive.",
     "If the addresses changed, move each instance that is enabled in a VPC with `twinkeep instance \
-     enable --move`.",
+     enable --move`. Until `--via` gives a hardware instance the HSM of a new zone, it cannot fail \
+     over to that zone.",
     "Reconnect each hardware instance with `twinkeep instance hsm reconnect`, and test the keys of \
      external instances.",
     "If audit records go to a bucket, acknowledge the lost nodes with `twinkeep audit \
