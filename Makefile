@@ -96,7 +96,7 @@ bench-learners: build ## Measures throughput with 0, 2 and 4 serving learners, a
 bench-scale: build ## Measures write rates, costs in a large cluster, a busy neighbor and a re-wrap; writes reports/bench-scale.json
 	@$(BIN)/twinkeep-bench scale $(BENCH)
 
-flamegraphs: build ## Writes a flame graph of each benchmark to docs/img (needs perf and root)
+flamegraphs: build ## Writes a flame graph of each benchmark to reports/ (needs perf and root)
 	@scripts/setup bench
 	@scripts/flamegraphs
 

@@ -1,4 +1,4 @@
-//! The steps of docs/operations/region-loss.md, after a loss under load, with MinIO.
+//! The steps of docs/operations/restore.md, after a loss under load, with MinIO.
 
 use std::time::Duration;
 
