@@ -358,8 +358,12 @@ async fn policy_that_changed_since_it_was_read_is_neither_replaced_nor_deleted()
     node.policy(target.clone(), json!([allow, deny(&target)])).await;
     let current = stored().await;
 
-    let replace = |expected: &Value| json!({"target": target, "document": earlier, "replace": true, "expectedDocument": expected});
     let delete = |expected: &Value| json!({"target": target, "expectedDocument": expected});
+    let replace = |expected: &Value| {
+        let mut request = delete(expected);
+        request["document"] = earlier.clone();
+        request
+    };
     for (rpc, body) in [("PutPolicy", replace(&earlier)), ("DeletePolicy", delete(&earlier))] {
         assert_eq!(node.reason("admin", rpc, body).await, "REVISION_MISMATCH", "{rpc}");
         assert_eq!(stored().await, current);
