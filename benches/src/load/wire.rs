@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use anyhow::{Context, ensure};
 use bytes::{BufMut, Bytes, BytesMut};
-use h2::client::SendRequest;
+use h2::client::{ResponseFuture, SendRequest};
 use h2::{RecvStream, SendStream};
 use http::{HeaderMap, HeaderValue, Method, Request};
 use prost::Message;
@@ -180,14 +180,19 @@ pub(crate) struct Opened<'a> {
 }
 
 impl Opened<'_> {
-    /// Sends the framed message and returns the framed answer.
-    pub(crate) async fn finish(mut self, frame: Bytes) -> Result<Bytes, CallError> {
+    /// Sends the framed message. The response uses the connection's window until it is dropped.
+    pub(crate) fn send(mut self, frame: Bytes) -> Result<ResponseFuture, CallError> {
         let is_get = self.head.method() == Method::GET;
         let (response, mut send) = self.requests.send_request(self.head.clone(), is_get)?;
         if !is_get {
             send.send_data(frame, true)?;
         }
-        let response = response.await?;
+        Ok(response)
+    }
+
+    /// Sends the framed message and returns the framed answer.
+    pub(crate) async fn finish(self, frame: Bytes) -> Result<Bytes, CallError> {
+        let response = self.send(frame)?.await?;
         refuse(response.headers())?;
         if !response.status().is_success() {
             return Err(CallError::Connection(format!("HTTP status {}", response.status())));

@@ -98,7 +98,7 @@ enum Part {
     Records,
     /// The same, by the number of instances
     Instances,
-    /// Encrypt beside a tenant that writes and deletes at its rate limit
+    /// Encrypt beside a tenant that lists, stops reading, or writes and deletes at its rate limit
     Neighbor,
     /// A root rotation's re-wrap, and Encrypt meanwhile
     Rewrap,
