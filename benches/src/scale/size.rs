@@ -1,6 +1,9 @@
 //! The procedures whose time grows with the state, at two sizes that are ten times apart.
+//!
+//! Each starts on idle nodes. All nodes share two cores, so the compactions that follow one
+//! procedure would otherwise be charged to the next.
 
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use anyhow::ensure;
 use twinkeep_report::{Report, Target};
@@ -9,11 +12,17 @@ use twinkeep_tests::ceremony::Ceremony;
 
 use super::costs::add_secrets;
 use crate::cells::{footprint, key_count};
+use crate::load::sample::median;
 use crate::servers::cluster::Nodes;
-use crate::system::cores;
+use crate::system::{cores, process};
 
 /// Ten times the size may cost this many times as much.
 const GROWTH_MAX: f64 = 12.0;
+/// Runs of a list that does the same work each time. The shortest takes a third of a second.
+const ROUNDS: usize = 3;
+/// The nodes are idle if together they use less than a fifth of a core for this long.
+const IDLE_TIME: Duration = Duration::from_secs(1);
+const BUSY_TIME_MAX: Duration = Duration::from_secs(300);
 
 pub(super) async fn run(small: Nodes, keys: u32, report: &mut Report) -> anyhow::Result<()> {
     let few = measure(small, keys / 10).await?;
@@ -35,41 +44,61 @@ async fn measure(nodes: Nodes, keys: u32) -> anyhow::Result<Vec<(&'static str, f
     cores::pin_self(&[cores::SERVER, cores::LOAD])?;
 
     let mut times = Vec::new();
-    let mut note = |name, began: Instant| {
-        println!("{name} with {keys} keys: {:.2?}", began.elapsed());
-        times.push((name, began.elapsed().as_secs_f64()));
+    let mut note = |name, seconds: f64| {
+        println!("{name} with {keys} keys: {seconds:.2} s");
+        times.push((name, seconds));
     };
     let identities = "--identity operator-1.age --identity operator-2.age";
     let rehearse = format!("twinkeep backup rehearse saved {FIRST_BUNDLE} {identities}");
-    for (name, command, lines_min) in [
-        ("key list", "twinkeep key list", keys),
-        ("key list, newest first", "twinkeep key list --sort newest --limit 10", 10),
-        ("key search without a match", "twinkeep key list --search none", 0),
-        ("secret list", "twinkeep secret list", secrets),
-        ("backup", "twinkeep --as admin backup save saved", 0),
-        ("rehearsal of a restore", &rehearse, 0),
+    for (name, command, lines_min, rounds) in [
+        ("key list", "twinkeep key list", keys, ROUNDS),
+        // Only the first run builds the order.
+        ("key list, newest first", "twinkeep key list --sort newest --limit 10", 10, 1),
+        ("key search without a match", "twinkeep key list --search none", 0, ROUNDS),
+        ("secret list", "twinkeep secret list", secrets, ROUNDS),
+        ("backup", "twinkeep --as admin backup save saved", 0, 1),
+        ("rehearsal of a restore", &rehearse, 0, 1),
     ] {
-        let began = Instant::now();
-        let lines: u32 = cluster.succeeds(&format!("{command} | wc -l"))?.trim().parse()?;
-        ensure!(lines >= lines_min, "`{command}` printed only {lines} lines");
-        note(name, began);
+        let mut seconds = Vec::new();
+        for _ in 0..rounds {
+            let began = once_idle(&nodes).await?;
+            let lines: u32 = cluster.succeeds(&format!("{command} | wc -l"))?.trim().parse()?;
+            ensure!(lines >= lines_min, "`{command}` printed only {lines} lines");
+            seconds.push(began.elapsed().as_secs_f64());
+        }
+        note(name, median(seconds));
     }
 
     let ceremony = Ceremony::rotate_root(cluster, "rotation");
     ceremony.prepare()?;
-    let began = Instant::now();
+    let began = once_idle(&nodes).await?;
     cluster.succeeds(&format!("{} --wait 3600", ceremony.command()))?;
-    note("root rotation", began);
+    note("root rotation", began.elapsed().as_secs_f64());
 
-    let began = Instant::now();
+    let began = once_idle(&nodes).await?;
     cluster.succeeds("twinkeep dev add-node a2 --zone a")?;
     cluster.until_caught_up().await?;
-    note("catch-up of a new node", began);
+    note("catch-up of a new node", began.elapsed().as_secs_f64());
 
     let (_, follower) = nodes.leader_and_follower().await?;
-    let began = Instant::now();
+    let began = once_idle(&nodes).await?;
     footprint::restart(&nodes, &follower, &[]).await?;
-    note("restart", began);
+    note("restart", began.elapsed().as_secs_f64());
     cores::pin_self(&[cores::LOAD])?;
     Ok(times)
+}
+
+/// Waits until the nodes are idle, and returns that time.
+async fn once_idle(nodes: &Nodes) -> anyhow::Result<Instant> {
+    let (began, processes) = (Instant::now(), nodes.processes()?);
+    let used =
+        || processes.iter().copied().map(process::cpu_time).sum::<anyhow::Result<Duration>>();
+    loop {
+        let before = used()?;
+        tokio::time::sleep(IDLE_TIME).await;
+        if used()?.saturating_sub(before) < IDLE_TIME / 5 {
+            return Ok(Instant::now());
+        }
+        ensure!(began.elapsed() < BUSY_TIME_MAX, "the nodes stay busy without any load");
+    }
 }
