@@ -126,7 +126,7 @@ pub(crate) fn placed(node: u64, zone: &str) -> NodeRecord {
 
 /// A proposal of the administrator. With a token it is applied once, however often it is sent.
 pub(crate) fn proposal(command: Command, token: Option<Token>) -> Proposal {
-    Proposal { actor: Some("admin".parse().expect("a name")), token, command, guard: None }
+    Proposal { token, ..Proposal::new(Some("admin".parse().expect("a name")), command) }
 }
 
 /// A batch that a node signs.

@@ -68,6 +68,27 @@ const WRITES: [(&str, bool); 14] = [
 ];
 
 #[tokio::test(flavor = "multi_thread")]
+async fn group_gets_and_loses_roles_and_policies_like_a_caller() -> anyhow::Result<()> {
+    let cluster = Cluster::start_with(&["--topology", "1"]).await?;
+    let run = |script: &str| cluster.succeeds(&format!("{TOOLS}{script}"));
+    let fails = |script: &str, code, words| cluster.fails(&format!("{TOOLS}{script}"), code, words);
+    let group = "'group:github:/Eng/Pay ments'";
+    run(SETUP)?;
+    fails(&format!("access grant {group} --role AUDITOR"), 2, "--groups-claim")?;
+    let trust = "trust 101 shop-ci --claim ref=main --default-instance staging";
+    run(&format!("{trust} --groups-claim groups"))?;
+    fails(trust, 4, "the groups claim groups")?;
+    run(&format!("access grant {group} --role AUDITOR"))?;
+    run(&format!("access put-policy --caller {group} --template secret-reader"))?;
+    let explain = format!("access explain shop-ci GetSecretValue --secret-name db --group {group}");
+    ensure!(run(&explain)?.contains("of group:github:/Eng/Pay ments allows"));
+    ensure!(run("access who-can --secret-name db")?.contains("group:github:/Eng/Pay ments"));
+    run(&format!("access revoke {group} --all"))?;
+    ensure!(!run("access who-can --secret-name db")?.contains("group:"));
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn access_writes_remove_nothing_unasked_and_stay_in_their_instance() -> anyhow::Result<()> {
     let cluster = Cluster::start_with(&["--topology", "1"]).await?;
     let run = |script: &str| cluster.succeeds(&format!("{TOOLS}{script}"));

@@ -81,7 +81,7 @@ impl Stolen {
     /// committed.
     fn signs_for(&self, state: &StateDb, epoch: Epoch) -> anyhow::Result<bool> {
         let command = Command::Clock { unix_ms: 0 };
-        let commands = vec![Proposal { actor: None, token: None, command, guard: None }];
+        let commands = vec![Proposal::new(None, command)];
         let batch = Batch { not_after_ms: unix_ms() + Batch::TTL_MS, commands };
         let signed = self.keyring.sign_batch(Incarnation::FIRST, NodeId::FIRST, &batch);
         let payload = SignedBatch { epoch, ..signed }.to_bytes();

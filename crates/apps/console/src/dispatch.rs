@@ -184,7 +184,12 @@ impl Console {
             } else {
                 session.notice.lock().take()
             },
-            caller: connection.as_ref().map_or("", |connection| &connection.identity.caller),
+            caller: connection.as_ref().map_or("", |connection| {
+                match connection.identity.display_name.as_str() {
+                    "" => connection.identity.caller.as_str(),
+                    name => name,
+                }
+            }),
             region: connection.as_ref().map_or("", |connection| {
                 match connection.identity.region.as_str() {
                     UNNAMED_REGION => "",

@@ -46,6 +46,7 @@ pub mod defaults;
 pub mod external;
 pub mod freshness;
 pub mod grace;
+pub mod groups;
 pub mod health;
 pub mod hsm;
 pub mod id;

@@ -43,6 +43,7 @@ impl CallerPolicy {
             scope: self.scope,
             name: self.name.clone(),
             policy: Policy::new(denies),
+            group: self.group.clone(),
         })
     }
 }

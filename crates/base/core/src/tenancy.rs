@@ -136,6 +136,8 @@ pub fn is_second_instance(
     granted: &BTreeSet<InstanceId>,
 ) -> Result<bool, Fault> {
     let (homes, binding) = match Binding::load(state, caller)? {
+        // A group's access changes nobody's names.
+        _ if caller.is_group() => return Ok(false),
         Some(binding) if !binding.attached.defaults.instances.is_empty() => return Ok(false),
         Some(one) => (&one.attached.homes | &one.named_by_cluster_policies(state)?, one),
         None => (

@@ -46,6 +46,7 @@ fn imports_point_to_lower_layers() {
         "credential",
         "external",
         "grace",
+        "groups",
         "hsm",
         "instance",
         "leadership",

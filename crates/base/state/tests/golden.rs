@@ -66,6 +66,30 @@ fn check_bytes(name: &str, bytes: &[u8]) {
 }
 
 #[test]
+fn groups_keep_their_bytes() {
+    use twinkeep_core::credential::{JwtIssuer, KeySource};
+
+    let group = twinkeep_core::name::CallerName::parse_grantee("group:sso:/Eng").unwrap();
+    let issuer = JwtIssuer {
+        issuer: "i".into(),
+        audiences: Vec::new(),
+        keys: KeySource::Discovery,
+        ca_pem: String::new(),
+        rules: Vec::new(),
+        added_keys: Vec::new(),
+        groups_claim: Some("groups".into()),
+        display_claim: Some("email".into()),
+        audit_claims: vec!["run_id".into()],
+    };
+    let command = CredentialChange::SetIssuer(name("sso"), Some(issuer), None).into();
+    let groups =
+        twinkeep_core::groups::Membership { groups: vec![group.clone()], unknown: vec![name("x")] };
+    let proposal = Proposal { groups, ..Proposal::new(Some(caller()), command) };
+    assert_eq!(proposal.min_version().0, 27);
+    check("groups", &(Binding::empty(group), proposal));
+}
+
+#[test]
 fn account_names_keep_their_bytes() {
     use twinkeep_core::policy::{Arn, Glob, Test};
     let mut binding = twinkeep_core::record::Binding::empty(caller());
@@ -139,6 +163,9 @@ fn login_delegation_keeps_its_bytes() {
         ca_pem: String::new(),
         rules: Vec::new(),
         added_keys: vec![(Digest([4; 32]), Revision::FIRST)],
+        groups_claim: None,
+        display_claim: None,
+        audit_claims: Vec::new(),
     };
     let resource: ResourcePattern = name("login-role/approle/*");
     check("login-delegation", &(deleted, issuer, resource));
@@ -405,19 +432,12 @@ fn commands_and_outcomes_keep_their_encoding() {
     let batch = Batch {
         not_after_ms: 1_800_000_030_000,
         commands: vec![
-            Proposal {
-                actor: None,
-                token: None,
-                command: Command::Clock { unix_ms: 1 },
-                guard: None,
-            },
-            Proposal { actor: Some(caller()), token: Some(token), command: create, guard: None },
-            Proposal {
-                actor: Some(caller()),
-                token: None,
-                command: Command::MoveKey { key, event: KeyEvent::Disable, expected },
-                guard: None,
-            },
+            Proposal::new(None, Command::Clock { unix_ms: 1 }),
+            Proposal { token: Some(token), ..Proposal::new(Some(caller()), create) },
+            Proposal::new(
+                Some(caller()),
+                Command::MoveKey { key, event: KeyEvent::Disable, expected },
+            ),
         ],
     };
     check("batch", &batch);
@@ -1387,6 +1407,9 @@ fn secrets_policies_and_credentials() {
         keys,
         ca_pem: "pem".into(),
         added_keys: Vec::new(),
+        groups_claim: None,
+        display_claim: None,
+        audit_claims: Vec::new(),
         rules: vec![Rule {
             claims: vec![("sub".into(), Glob::new("*"))],
             caller: "c".into(),
@@ -1443,7 +1466,12 @@ fn secrets_policies_and_credentials() {
         policy: Some(Box::new(policy.clone())),
     };
     let attached = Attachments {
-        policies: vec![CallerPolicy { scope: instance, name: name("p"), policy: policy.clone() }],
+        policies: vec![CallerPolicy {
+            scope: instance,
+            name: name("p"),
+            policy: policy.clone(),
+            group: None,
+        }],
         shared: [(instance, 2)].into(),
         sponsor: Some((instance, 6)),
         ..Default::default()
@@ -2268,12 +2296,8 @@ fn approvals_keep_their_bytes() {
         ApprovalChange::Spend,
     ];
     let guard = Some(Guard { rules: 6, spends: Some(id) });
-    let proposal = |change: ApprovalChange| Proposal {
-        actor: None,
-        token: None,
-        command: change.into(),
-        guard,
-    };
+    let proposal =
+        |change: ApprovalChange| Proposal { guard, ..Proposal::new(None, change.into()) };
     check("approval-changes", &changes.map(proposal).to_vec());
     let ClusterRecord { id: cluster, incarnation, epoch, .. } = cluster();
     let generation = Generation { incarnation, epoch, rules: 6 };

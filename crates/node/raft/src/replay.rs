@@ -123,12 +123,7 @@ mod tests {
 
     /// An entry that is dated `unix_ms`, and advances the clock to that time.
     fn entry(index: u64, unix_ms: UnixMs, signature: [u8; 64]) -> Entry {
-        let commands = vec![Proposal {
-            actor: None,
-            token: None,
-            command: Command::Clock { unix_ms },
-            guard: None,
-        }];
+        let commands = vec![Proposal::new(None, Command::Clock { unix_ms })];
         let batch = Batch { not_after_ms: Batch::expiry(unix_ms, 0), commands }.to_bytes();
         let (incarnation, epoch, signer) = (Incarnation::FIRST, Epoch::FIRST, NodeId::FIRST);
         let signed = SignedBatch { incarnation, epoch, signer, batch, signature };

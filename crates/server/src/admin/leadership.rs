@@ -77,8 +77,7 @@ impl Cluster {
             let (from, expected) =
                 Leadership::read(&self.state.latest()).map_err(ControlError::Fault)?;
             let command = Command::SetLeadership { to: changed(from, change)?, expected };
-            let proposal =
-                Proposal { actor: Some(actor.clone()), token: None, command, guard: None };
+            let proposal = Proposal::new(Some(actor.clone()), command);
             let Committed { outcome, reached } =
                 self.control.propose_in(epoch, proposal, deadline).await?;
             match outcome {

@@ -183,12 +183,7 @@ async fn record(
     if moves.is_empty() || !is_leader || assembly.unsealer.is_sealed() {
         return Ok(());
     }
-    let proposal = Proposal {
-        actor: None,
-        token: None,
-        command: Command::MoveNodes { moves: moves.clone() },
-        guard: None,
-    };
+    let proposal = Proposal::new(None, Command::MoveNodes { moves: moves.clone() });
     let committed = assembly.control.propose(proposal, Instant::now() + RECORD_MAX).await?;
     if let Outcome::Refused(refusal) = committed.outcome {
         bail!("{refusal}");

@@ -114,7 +114,7 @@ async fn grant_admin(assembly: &Assembly, caller: &CallerName, epoch: Epoch) -> 
     }
     grants.push(admin);
     let command = Command::SetBinding { caller: caller.clone(), grants, expected };
-    let proposal = Proposal { actor: Some(caller.clone()), token: None, command, guard: None };
+    let proposal = Proposal::new(Some(caller.clone()), command);
     let deadline = Instant::now() + GRANT_MAX;
     let not_granted = |why: &dyn Display| format!("the admin role was not confirmed: {why}");
     let committed = assembly.control.propose_in(epoch, proposal, deadline).await;
@@ -130,7 +130,7 @@ async fn grant_admin(assembly: &Assembly, caller: &CallerName, epoch: Epoch) -> 
 async fn record_certificate(assembly: &Assembly, caller: &CallerName, facts: &Facts, epoch: Epoch) {
     let id = CredentialId::Certificate(facts.serial);
     let command = CredentialChange::Add(id, facts.details(caller, None)).into();
-    let proposal = Proposal { actor: Some(caller.clone()), token: None, command, guard: None };
+    let proposal = Proposal::new(Some(caller.clone()), command);
     let committed = assembly.control.propose_in(epoch, proposal, Instant::now() + RECORD_MAX).await;
     let error = match committed.map(|committed| committed.outcome) {
         Ok(Outcome::Applied(_)) => return,

@@ -458,7 +458,7 @@ async fn propose(
     let command = Command::Genesis(Box::new(genesis));
     let batch = Batch {
         not_after_ms: now_ms.saturating_add(Batch::TTL_MS),
-        commands: vec![Proposal { actor: None, token: None, command, guard: None }],
+        commands: vec![Proposal::new(None, command)],
     };
     let signed = keyring.sign_batch(me.incarnation, me.node, &batch);
     let deadline = Instant::now() + GENESIS_MAX;

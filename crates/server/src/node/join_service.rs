@@ -63,8 +63,10 @@ impl JoinHandler {
         let (id, deadline) = (node.id, Instant::now() + RECORD_MAX);
         let command = Command::JoinNode { node: Box::new(node) };
         let unavailable = |error: ControlError| Status::unavailable(error.to_string());
-        let committed =
-            self.control.propose(Proposal { actor, token, command, guard: None }, deadline).await;
+        let committed = self
+            .control
+            .propose(Proposal { token, ..Proposal::new(actor, command) }, deadline)
+            .await;
         let Committed { outcome, reached } = committed.map_err(unavailable)?;
         if let Outcome::Refused(refusal) = outcome {
             return Err(Status::failed_precondition(refusal.to_string()));

@@ -60,7 +60,7 @@ impl Control {
         command: Command,
         deadline: Instant,
     ) -> Result<(Applied, Reached), ClusterError> {
-        let proposal = Proposal { actor: Some(actor.clone()), token: None, command, guard: None };
+        let proposal = Proposal::new(Some(actor.clone()), command);
         let committed = self.propose_in(epoch, proposal, deadline).await?;
         match committed.outcome {
             Outcome::Applied(applied) => Ok((applied, committed.reached)),

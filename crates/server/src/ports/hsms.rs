@@ -206,7 +206,7 @@ impl NodeHsms {
             event: InstanceEvent::Disconnect,
             reason,
         };
-        let proposal = Proposal { actor: None, token: None, command: change.into(), guard: None };
+        let proposal = Proposal::new(None, change.into());
         if self.control.propose(proposal, Instant::now() + REPORT_TIMEOUT).await.is_ok() {
             tracing::error!(
                 instance = %instance.id,

@@ -97,6 +97,14 @@ pub fn parse_rules(json: &str) -> Result<Vec<v1::JwtRule>, String> {
         .collect())
 }
 
+/// Tells whether an issuer has a setting that a node of 0.5.0 drops without an error.
+#[must_use]
+pub fn selects_claims(issuer: &v1::JwtIssuer) -> bool {
+    !issuer.groups_claim.is_empty()
+        || !issuer.display_claim.is_empty()
+        || !issuer.audit_claims.is_empty()
+}
+
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;

@@ -1,7 +1,7 @@
 //! The finding about AWS key policies and Vault's path rules with warnings, which those products'
 //! clients cannot show.
 
-use twinkeep_cli_base::ui::output::plain;
+use twinkeep_cli_base::ui::output::{plain, shell_word};
 use twinkeep_client::v1::KeyPolicyWarning;
 
 use super::super::facts::Facts;
@@ -45,6 +45,6 @@ fn described(one: &KeyPolicyWarning) -> (String, String) {
         if instance_id.is_empty() { String::new() } else { format!(" --instance {instance_id}") };
     (
         format!("the policy {name} of {caller} does not mean here what it means in Vault"),
-        format!("--caller {caller} --name {name}{scope}"),
+        format!("--caller {} --name {name}{scope}", shell_word(caller)),
     )
 }

@@ -4,7 +4,7 @@ use std::fmt::Display;
 use std::str::FromStr;
 
 use ipnet::IpNet;
-use twinkeep_core::name::Description;
+use twinkeep_core::name::{Description, GROUP_PREFIX, Grantee};
 
 const NAME_LEN_MAX: usize = 64;
 const ID_DIGITS: usize = 32;
@@ -19,6 +19,11 @@ pub(super) fn name(text: &str) -> Result<(), String> {
         (1..=NAME_LEN_MAX).contains(&text.len()) && text.bytes().all(is_allowed),
         "give 1 to 64 characters from a to z, 0 to 9, `-`, `.` and `_`",
     )
+}
+
+/// Checks the name of a caller or of a group.
+pub(super) fn grantee(text: &str) -> Result<(), String> {
+    if text.starts_with(GROUP_PREFIX) { parses::<Grantee>(text) } else { name(text) }
 }
 
 /// Checks a text as the cluster does, which also trims some. An optional argument may be empty.

@@ -6,6 +6,7 @@ mod conflicts;
 mod database_connection;
 mod default_instances;
 mod fields;
+mod id_part;
 pub(crate) mod instance;
 pub(crate) mod key;
 mod login_role;

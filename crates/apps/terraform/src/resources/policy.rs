@@ -35,9 +35,13 @@ struct Stored {
 impl Resource for Policy {
     fn schema(&self) -> Schema {
         let attributes = vec![
-            optional("caller", Text, "Attaches it to a caller; needs `name`.")
-                .check(checks::name)
-                .forces_replacement(),
+            optional(
+                "caller",
+                Text,
+                "Attaches it to a caller or to `group:ISSUER:NAME`; needs `name`.",
+            )
+            .check(checks::grantee)
+            .forces_replacement(),
             optional("name", Text, "Its name among the caller's policies.")
                 .check(checks::name)
                 .forces_replacement(),
@@ -272,6 +276,7 @@ fn target(value: &Value) -> PolicyTarget {
 }
 
 fn id(PolicyTarget { caller, name, key_id, secret_name, instance_id }: &PolicyTarget) -> String {
+    let caller = super::id_part::escape(caller);
     match (caller.as_str(), instance_id.as_str()) {
         ("", "") => format!("key/{key_id}"),
         ("", _) => format!("secret/{instance_id}/{secret_name}"),
@@ -287,7 +292,7 @@ fn parse(id: &str) -> Result<PolicyTarget> {
         ["secret", instance, name] => object! { instance_id: instance, secret_name: name },
         ["caller", caller, rest] if !rest.starts_with('/') => {
             let (name, instance) = rest.split_once('/').unwrap_or((rest, ""));
-            object! { caller: caller, name: name, instance_id: instance }
+            object! { caller: super::id_part::unescape(caller), name: name, instance_id: instance }
         }
         _ => bail!(
             "write the id as caller/CALLER/NAME[/INSTANCE], key/KEY_ID or secret/INSTANCE/NAME"

@@ -19,7 +19,9 @@ pub(super) struct RoleBinding;
 impl Resource for RoleBinding {
     fn schema(&self) -> Schema {
         let attributes = vec![
-            required("caller", Text, "The caller's name.").check(checks::name).forces_replacement(),
+            required("caller", Text, "The caller's name, or `group:ISSUER:NAME`.")
+                .check(checks::grantee)
+                .forces_replacement(),
             required(
                 "role",
                 Text,
@@ -44,7 +46,9 @@ impl Resource for RoleBinding {
     }
 
     async fn create(&self, session: &Session, wanted: &Value) -> Result<String> {
-        let parts = ["caller", "role", "instance_id", "key_id"].map(|name| wanted[name].as_str());
+        let caller = super::id_part::escape(wanted["caller"].as_str());
+        let [role, instance, key] = ["role", "instance_id", "key_id"].map(|it| wanted[it].as_str());
+        let parts = [caller.as_str(), role, instance, key];
         let id = parts.into_iter().filter(|part| !part.is_empty()).collect::<Vec<_>>().join("/");
         let (caller, grant) = parse(&id)?;
         let _serialized = SHARED_RECORDS.lock().await;
@@ -87,7 +91,7 @@ fn parse(id: &str) -> Result<(String, v1::Grant)> {
     Role::check(role).map_err(|remedy| anyhow!("unknown role in the id; {remedy}"))?;
     let grant =
         v1::Grant { role: Role::number(role), instance_id: instance.into(), key_id: key.into() };
-    Ok((caller.to_owned(), grant))
+    Ok((super::id_part::unescape(caller), grant))
 }
 
 /// Returns an empty binding if the caller has none.

@@ -1,6 +1,7 @@
 //! CBOR encodings that several stored types share.
 
-pub(crate) mod omit_default;
+pub mod omit_default;
+pub(crate) mod shared;
 pub(crate) mod text;
 
 /// Decodes a value that the bytes hold and nothing else.

@@ -4,7 +4,8 @@
 use minicbor::data::Type;
 use minicbor::{Decode, Decoder, Encode, Encoder};
 
-pub(crate) fn encode<C, T: Encode<C>, W: minicbor::encode::Write>(
+/// Writes the value.
+pub fn encode<C, T: Encode<C>, W: minicbor::encode::Write>(
     value: &T,
     encoder: &mut Encoder<W>,
     context: &mut C,
@@ -12,7 +13,8 @@ pub(crate) fn encode<C, T: Encode<C>, W: minicbor::encode::Write>(
     value.encode(encoder, context)
 }
 
-pub(crate) fn decode<'b, C, T: Decode<'b, C> + Default>(
+/// Reads the value, or the default for null.
+pub fn decode<'b, C, T: Decode<'b, C> + Default>(
     decoder: &mut Decoder<'b>,
     context: &mut C,
 ) -> Result<T, minicbor::decode::Error> {
@@ -22,10 +24,12 @@ pub(crate) fn decode<'b, C, T: Decode<'b, C> + Default>(
     T::decode(decoder, context)
 }
 
-pub(crate) fn nil<T: Default>() -> Option<T> {
+/// Returns the value of an absent field.
+pub fn nil<T: Default>() -> Option<T> {
     Some(T::default())
 }
 
-pub(crate) fn is_nil<T: Default + PartialEq>(value: &T) -> bool {
+/// Tells whether the value is left out.
+pub fn is_nil<T: Default + PartialEq>(value: &T) -> bool {
     *value == T::default()
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use crate::clock::UnixMs;
 use crate::id::{InstanceId, Revision};
-use crate::name::IssuerName;
+use crate::name::{CallerName, IssuerName};
 use crate::pattern::Glob;
 use crate::record::stamp::Stamp;
 use crate::record::{Digest, impl_record};
@@ -66,9 +66,28 @@ pub struct JwtIssuer {
     /// before that. Tokens name both, so a key that is added again revives none.
     #[cbor(n(5), with = "crate::cbor::omit_default", has_nil)]
     pub added_keys: Vec<(Digest, Revision)>,
+    /// The claim that lists a token's groups.
+    #[n(6)]
+    pub groups_claim: Option<String>,
+    /// The claim that names a token's holder for people. No decision uses it.
+    #[n(7)]
+    pub display_claim: Option<String>,
+    /// Other claims that audit records show.
+    #[cbor(n(8), with = "crate::cbor::omit_default", has_nil)]
+    pub audit_claims: Vec<String>,
 }
 
 impl JwtIssuer {
+    /// Tells whether one of its rules can name a caller.
+    #[must_use]
+    pub fn can_name(&self, caller: &CallerName) -> bool {
+        // The fixed start rules out most callers without building a pattern.
+        self.rules.iter().any(|rule| {
+            caller.as_str().starts_with(rule.caller.split('{').next().unwrap_or_default())
+                && rule.callers().matches(caller.as_str())
+        })
+    }
+
     /// Returns whose signatures it accepts.
     pub fn signer(&self) -> (String, KeySource) {
         (self.issuer.clone(), self.keys.clone())

@@ -5,11 +5,14 @@
 
 pub(crate) mod access_key;
 pub(crate) mod alias;
+mod group;
 pub(crate) mod host;
 
 use std::fmt;
 use std::str::FromStr;
 use std::sync::Arc;
+
+pub use self::group::{GROUP_NAME_BYTES_MAX, GROUP_PREFIX, Grantee, InvalidGrantee};
 
 /// Why a text is not a name.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -31,6 +34,9 @@ fn is_name(text: &str, max: usize) -> bool {
 
 macro_rules! name {
     ($(#[$doc:meta])* $name:ident, $max:literal, $what:literal) => {
+        name! { $(#[$doc])* $name, $max, $what, stored: parse }
+    };
+    ($(#[$doc:meta])* $name:ident, $max:literal, $what:literal, stored: $stored:ident) => {
         $(#[$doc])*
         // Shared, because names are immutable and every call clones its caller's name.
         #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -81,7 +87,7 @@ macro_rules! name {
                 d: &mut minicbor::Decoder<'b>,
                 _: &mut C,
             ) -> Result<Self, minicbor::decode::Error> {
-                Self::parse(d.str()?).map_err(minicbor::decode::Error::message)
+                Self::$stored(d.str()?).map_err(minicbor::decode::Error::message)
             }
         }
 
@@ -108,8 +114,9 @@ macro_rules! name {
 }
 
 name! {
-    /// Names a caller; the last part of its SPIFFE identity.
-    CallerName, 64, "a caller's name"
+    /// Names a caller; the last part of its SPIFFE identity. In roles and policies, it can also
+    /// name a group ([`Grantee`]).
+    CallerName, 64, "a caller's name", stored: parse_grantee
 }
 name! {
     /// Names a zone, a place that can be lost as a whole.

@@ -350,7 +350,8 @@ impl Binding {
     ];
 
     /// Tells whether the caller is a cluster-wide admin whom no policy keeps from managing access.
-    /// Without a `source`, statements that depend on the address are ignored.
+    /// Without a `source`, statements that depend on the address are ignored. A group does not
+    /// count, because it may have no members.
     #[must_use]
     pub fn can_manage_access(&self, source: Option<IpAddr>) -> bool {
         let denies = |permission| {
@@ -373,7 +374,9 @@ impl Binding {
             }
             decision.denied_by.is_some()
         };
-        self.is_cluster_admin() && !Self::RECOVERY.into_iter().any(denies)
+        self.is_cluster_admin()
+            && !self.caller.is_group()
+            && !Self::RECOVERY.into_iter().any(denies)
     }
 
     /// Returns the statement that keeps the caller from assuming an instance's roles. The

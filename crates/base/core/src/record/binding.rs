@@ -54,7 +54,8 @@ impl Binding {
     pub fn set_policy(&mut self, scope: InstanceId, name: &PolicyName, policy: Option<Policy>) {
         let policies = &mut self.attached.policies;
         policies.retain(|attached| (attached.scope, &attached.name) != (scope, name));
-        policies.extend(policy.map(|policy| CallerPolicy { scope, name: name.clone(), policy }));
+        let named = |policy| CallerPolicy { scope, name: name.clone(), policy, group: None };
+        policies.extend(policy.map(named));
         policies.sort_by(|one, other| (one.scope, &one.name).cmp(&(other.scope, &other.name)));
     }
 
@@ -139,6 +140,9 @@ pub struct CallerPolicy {
     /// Its statements.
     #[n(2)]
     pub policy: Policy,
+    /// The group that the caller has it from. It is not stored.
+    #[cbor(skip)]
+    pub group: Option<CallerName>,
 }
 
 impl CallerPolicy {

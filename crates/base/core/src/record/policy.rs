@@ -1,7 +1,7 @@
 //! Policies, as they are stored in the record of a caller, key or secret.
 
 use std::collections::BTreeMap;
-use std::sync::OnceLock;
+use std::sync::{Arc, OnceLock};
 
 use super::vault_acl::VaultAcl;
 use crate::access::{Class, Permission, PermissionSet};
@@ -24,8 +24,9 @@ closed_set! {
 /// A list of statements.
 #[derive(Clone, Debug, minicbor::Encode, minicbor::Decode)]
 pub struct Policy {
-    #[n(0)]
-    statements: Vec<Statement>,
+    /// Shared, because each member of a group has a clone of its policies.
+    #[cbor(n(0), with = "crate::cbor::shared")]
+    statements: Arc<[Statement]>,
     /// The AWS key policy that the statements were translated from.
     #[n(1)]
     source: Option<String>,
@@ -45,8 +46,8 @@ impl Eq for Policy {}
 impl Policy {
     /// Creates a policy.
     #[must_use]
-    pub const fn new(statements: Vec<Statement>) -> Self {
-        Self { statements, source: None, compiled: OnceLock::new() }
+    pub fn new(statements: Vec<Statement>) -> Self {
+        Self { statements: statements.into(), source: None, compiled: OnceLock::new() }
     }
 
     /// Adds the text that it was translated from.

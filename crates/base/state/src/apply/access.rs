@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use twinkeep_core::access::{Grant, Role, Scope};
+use twinkeep_core::groups;
 use twinkeep_core::id::{InstanceId, Revision};
 use twinkeep_core::lifecycle::DAY_MS;
 use twinkeep_core::name::CallerName;
@@ -181,10 +182,20 @@ impl Apply<'_> {
                 .any(|other| other.caller != new.caller && other.can_manage_access(None)))
     }
 
+    /// Returns an actor's binding with the roles and policies of its groups.
+    pub(super) fn binding_of(&self, actor: Option<&CallerName>) -> Result<Option<Binding>, Fault> {
+        let Some(actor) = actor else { return Ok(None) };
+        let mut binding = Binding::load(self.state, actor)?;
+        for group in &self.groups.groups {
+            let own = binding.get_or_insert_with(|| Binding::empty(actor.clone()));
+            Binding::load(self.state, group)?.iter().for_each(|group| own.add_group(group));
+        }
+        Ok(binding)
+    }
+
     /// Tells whether the bindings that an actor creates count against an instance.
     pub(super) fn is_sponsored(&self, actor: Option<&CallerName>) -> Result<bool, Fault> {
-        let binding = actor.map(|actor| Binding::load(self.state, actor)).transpose()?.flatten();
-        Ok(binding.is_some_and(|binding| !binding.is_cluster_admin()))
+        Ok(self.binding_of(actor)?.is_some_and(|binding| !binding.is_cluster_admin()))
     }
 
     /// Returns the instance of the first grant, or for a binding without any, one that the actor
@@ -194,7 +205,7 @@ impl Apply<'_> {
         grants: &[Grant],
         actor: Option<&CallerName>,
     ) -> Result<Option<InstanceId>, Fault> {
-        let own = actor.map(|actor| Binding::load(self.state, actor)).transpose()?.flatten();
+        let own = self.binding_of(actor)?;
         let Some(own) = own.filter(|own| !own.is_cluster_admin()) else { return Ok(None) };
         let first =
             grants.iter().chain(own.grants.iter().filter(|grant| grant.role == Role::Admin)).next();
@@ -236,8 +247,7 @@ impl Apply<'_> {
             &[],
             excess as usize + kept.len(),
         )? {
-            let binding = String::from_utf8_lossy(&caller)
-                .parse()
+            let binding = CallerName::parse_grantee(&String::from_utf8_lossy(&caller))
                 .ok()
                 .map(|caller| Binding::load(self.state, &caller))
                 .transpose()?
@@ -288,7 +298,11 @@ impl Apply<'_> {
         if let Some(row) = unused_row(binding).filter(|_| is_unused) {
             self.state.put(Table::Cluster, &row, binding.own_row());
         }
-        if rules(self.state)?.has_tenants() {
+        if binding.caller.is_group() {
+            // A group has no homes and no default instances.
+            groups::index(self.state, binding)?;
+            binding.store(self.state);
+        } else if rules(self.state)?.has_tenants() {
             self.end_marks(binding)?;
             self.update_homes(binding, found.is_none())?;
             self.store_binding(binding);

@@ -5,6 +5,7 @@ use twinkeep_core::credential::{
     Credential, CredentialChange, CredentialId, CredentialRefusal, CredentialSweep, Details,
     JwtIssuer, JwtIssuers, Serial,
 };
+use twinkeep_core::groups;
 use twinkeep_core::id::Revision;
 use twinkeep_core::name::{CallerName, IssuerName};
 use twinkeep_core::outcome::{Applied, Refusal};
@@ -203,6 +204,8 @@ impl Apply<'_> {
         }
         let revision = found.map_or(Ok(Revision::FIRST), next_revision)?;
         let mut issuers = before.map(|all| all.issuers).unwrap_or_default();
+        let mut both = issuers.get(&name).map(|(old, _)| old).into_iter().chain(&issuer);
+        let has_groups = both.any(|one| one.groups_claim.is_some());
         let signer = issuers.get(&name).map(|(old, _)| old.signer());
         let has_other_signer = signer != issuer.as_ref().map(JwtIssuer::signer);
         let has_other_trust =
@@ -219,6 +222,9 @@ impl Apply<'_> {
             return Err(Refusal::limit("JWT issuers in a cluster", JwtIssuers::MAX as u64).into());
         }
         JwtIssuers { issuers, revision }.store(self.state);
+        if has_groups {
+            groups::note_change(self.state)?;
+        }
         if has_other_trust {
             Stamp::JwtTrust.set(self.state, &name, self.signed_ms)?;
         }

@@ -66,7 +66,10 @@ impl Apply<'_> {
         select: impl FnOnce(&Binding, &mut Vec<InstanceId>),
     ) -> Result<(), Fault> {
         let Some(mut binding) = Binding::load(self.state, caller)? else { return Ok(()) };
-        if binding.attached.defaults.pinned || !rules(self.state)?.has_tenants() {
+        if binding.attached.defaults.pinned
+            || caller.is_group()
+            || !rules(self.state)?.has_tenants()
+        {
             return Ok(());
         }
         let mut instances = self.accessible(&binding)?;

@@ -55,6 +55,7 @@ use twinkeep_core::clock::UnixMs;
 pub use twinkeep_core::clock::now_ms;
 use twinkeep_core::control::{Guarantee, is_off};
 use twinkeep_core::freshness::WhenStale;
+use twinkeep_core::groups::Membership;
 use twinkeep_core::id::{ClusterId, Epoch, InstanceId, Revision};
 use twinkeep_core::outcome::{Applied, Outcome, Refusal};
 use twinkeep_core::record::{ClusterRecord, NodeRecord, Record, RecordKind, SealedRecord, Token};
@@ -106,7 +107,15 @@ pub fn apply_entry(
     let signed_ms = batch.signed_ms();
     let mut outcomes = Vec::with_capacity(batch.commands.len());
     let epoch = signed.epoch;
-    let mut apply = Apply { state, index, epoch, signed_ms, verifier, cached_cluster: cluster };
+    let mut apply = Apply {
+        state,
+        index,
+        epoch,
+        signed_ms,
+        verifier,
+        cached_cluster: cluster,
+        groups: Membership::default(),
+    };
     for proposal in batch.commands {
         outcomes.push(apply.proposal(proposal)?);
     }
@@ -174,6 +183,8 @@ struct Apply<'a> {
     /// The decoded cluster record. Every command takes it; only a command that cannot change the
     /// record may put it back.
     cached_cluster: Option<ClusterRecord>,
+    /// The groups of the current command's actor.
+    groups: Membership,
 }
 
 /// Reads the cluster record of a state that is about to be rewritten offline.
@@ -195,7 +206,15 @@ impl<'a> Apply<'a> {
         verifier: &'a dyn SignatureVerifier,
     ) -> Self {
         let epoch = cluster.epoch;
-        Self { state, index, epoch, signed_ms: now_ms, verifier, cached_cluster: None }
+        Self {
+            state,
+            index,
+            epoch,
+            signed_ms: now_ms,
+            verifier,
+            cached_cluster: None,
+            groups: Membership::default(),
+        }
     }
 
     fn proposal(&mut self, proposal: Proposal) -> Result<Outcome, Fault> {
@@ -223,7 +242,9 @@ impl<'a> Apply<'a> {
         }
     }
 
-    fn command(&mut self, Proposal { actor, command, .. }: Proposal) -> Result<Applied, Stop> {
+    fn command(&mut self, proposal: Proposal) -> Result<Applied, Stop> {
+        let Proposal { actor, command, groups, .. } = proposal;
+        self.groups = groups;
         // Without a cluster record there is no state to change.
         let initialized = match self.cached_cluster.take() {
             None => ClusterRecord::load(self.state, &())?,

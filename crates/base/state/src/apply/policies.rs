@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use twinkeep_core::access::Scope;
+use twinkeep_core::groups::{GROUP_POLICY_BYTES_MAX, GROUP_POLICY_BYTES_MIN, policy_bytes_row};
 use twinkeep_core::id::{InstanceId, Revision};
 use twinkeep_core::key::KeyState;
 use twinkeep_core::lifecycle::LifecycleRefusal;
@@ -13,6 +14,7 @@ use twinkeep_core::policy::{
     CallerPolicy, Policy, PolicyChange, PolicyLocation, PolicyRefusal, Subject, Target, Usage,
     index_labels,
 };
+use twinkeep_core::record::index::{load_number, store_number};
 use twinkeep_core::record::{Binding, ClusterRecord, InstanceRecord, KeyRecord, Record, rules};
 use twinkeep_core::secret::{Secret, SecretRefusal};
 use twinkeep_core::state::Fault;
@@ -75,6 +77,12 @@ impl Apply<'_> {
                 Usage::POLICY_BYTES_MAX,
             )
             .into());
+        }
+        if after > before
+            && self.group_policy_bytes(&place, before, after)? > Some(GROUP_POLICY_BYTES_MAX)
+        {
+            let what = "bytes of the policies of groups in one instance";
+            return Err(Refusal::limit(what, GROUP_POLICY_BYTES_MAX).into());
         }
         let is_sponsored = self.is_sponsored(actor.as_ref())?;
         let sponsor =
@@ -246,8 +254,12 @@ impl Apply<'_> {
         after: Subject<'_>,
     ) -> Result<(), Stop> {
         let version = ClusterRecord::load(self.state, &())?.ok_or(Refusal::Unsigned)?.version;
-        let binding = actor.map(|actor| Binding::load(self.state, actor)).transpose()?.flatten();
-        let Some(binding) = binding else { return Ok(()) };
+        let Some(mut binding) = self.binding_of(actor)? else { return Ok(()) };
+        for group in self.groups.denying(&*self.state)? {
+            Binding::load(self.state, &group)?
+                .iter()
+                .for_each(|one| binding.add_group(&one.denies()));
+        }
         let mut roles = Vec::new();
         if let Subject::Key(key) = before
             && key.lifecycle.policy.is_some()
@@ -268,6 +280,23 @@ impl Apply<'_> {
         Ok(())
     }
 
+    /// Returns the size of an instance's policies of groups, if one of them changes its size.
+    fn group_policy_bytes(
+        &self,
+        place: &PolicyLocation,
+        before: Option<u64>,
+        after: Option<u64>,
+    ) -> Result<Option<u64>, Fault> {
+        if place.scope == InstanceId::CLUSTER
+            || !matches!(&place.target, Target::Caller(caller, _) if caller.is_group())
+        {
+            return Ok(None);
+        }
+        let stored = load_number(&*self.state, &policy_bytes_row(place.scope))?;
+        let counted = |size: Option<u64>| size.map_or(0, |size| size.max(GROUP_POLICY_BYTES_MIN));
+        Ok(Some((stored + counted(after)).saturating_sub(counted(before))))
+    }
+
     /// Updates the indexes and the usage, given the policy's size before and after. A new policy
     /// must be stored first.
     pub(super) fn index_policy(
@@ -279,6 +308,9 @@ impl Apply<'_> {
         let mut usage = Usage::of(self.state, place.scope)?;
         usage.replace_policy(before, after);
         usage.store(self.state);
+        if let Some(bytes) = self.group_policy_bytes(place, before, after)? {
+            store_number(self.state, &policy_bytes_row(place.scope), bytes);
+        }
         if after.is_some() {
             place.store(self.state);
         } else {

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, HashMap};
 
 use twinkeep_core::clock::UnixMs;
+use twinkeep_core::groups::Membership;
 use twinkeep_core::name::CallerName;
 use twinkeep_core::record::{ClusterRecord, Record as _};
 use twinkeep_core::signing::SignatureVerifier;
@@ -33,7 +34,7 @@ impl<'a> Trial<'a> {
     /// [`Fault`] when the store fails.
     pub fn of(
         stored: &'a dyn Read,
-        actor: &CallerName,
+        (actor, groups): (&CallerName, &Membership),
         command: &Command,
         wall_ms: UnixMs,
     ) -> Result<Option<Self>, Fault> {
@@ -46,9 +47,10 @@ impl<'a> Trial<'a> {
             signed_ms: wall_ms,
             verifier: &NoSignatures,
             cached_cluster: Some(cluster),
+            groups: Membership::default(),
         };
-        let (actor, command) = (Some(actor.clone()), command.clone());
-        match apply.command(Proposal { actor, token: None, command, guard: None }) {
+        let proposal = Proposal::new(Some(actor.clone()), command.clone());
+        match apply.command(Proposal { groups: groups.clone(), ..proposal }) {
             Ok(_) => Ok(Some(trial)),
             Err(Stop::Refused(_)) => Ok(None),
             Err(Stop::Fault(fault)) => Err(fault),

@@ -16,6 +16,7 @@
 use twinkeep_core::approvals::Guard;
 use twinkeep_core::cbor::decode_exact;
 use twinkeep_core::clock::UnixMs;
+use twinkeep_core::groups::Membership;
 use twinkeep_core::id::{ClusterId, Epoch, Incarnation, NodeId};
 use twinkeep_core::name::CallerName;
 use twinkeep_core::record::{Token, to_bytes};
@@ -142,4 +143,15 @@ pub struct Proposal {
     /// Makes the command depend on the approval rules.
     #[n(3)]
     pub guard: Option<Guard>,
+    /// The caller's groups, for the rules that depend on its own access.
+    #[cbor(n(4), with = "twinkeep_core::cbor::omit_default", has_nil)]
+    pub groups: Membership,
+}
+
+impl Proposal {
+    /// Returns a proposal without a token, a guard or groups.
+    #[must_use]
+    pub fn new(actor: Option<CallerName>, command: Command) -> Self {
+        Self { actor, token: None, command, guard: None, groups: Membership::default() }
+    }
 }

@@ -3,8 +3,10 @@
 //! A node of that release cannot decode a new variant, and ignores a new field, so its state would
 //! differ from the other nodes'. Add each one to [`is_new`]; a release empties the list.
 
+use twinkeep_core::credential::CredentialChange;
 use twinkeep_core::instance::{InstanceChange, InstanceEdit};
 use twinkeep_core::lifecycle::{LifecycleChange, LifecycleEdit};
+use twinkeep_core::policy::Target;
 use twinkeep_core::record::ClusterVersion;
 
 use super::{Command, Proposal};
@@ -34,7 +36,28 @@ fn changes_grace(command: &Command) -> bool {
     }
 }
 
+/// A proposal's own `groups` are empty until an issuer has a groups claim.
+fn names_groups(command: &Command) -> bool {
+    match command {
+        Command::Binding(change) => change.caller.is_group(),
+        Command::Policy(change) => {
+            matches!(&change.place.target, Target::Caller(caller, _) if caller.is_group())
+        }
+        _ => false,
+    }
+}
+
+fn selects_claims(command: &Command) -> bool {
+    let Command::Credential(change) = command else { return false };
+    let CredentialChange::SetIssuer(_, Some(issuer), _) = &**change else { return false };
+    issuer.groups_claim.is_some()
+        || issuer.display_claim.is_some()
+        || !issuer.audit_claims.is_empty()
+}
+
 fn is_new(proposal: &Proposal) -> bool {
     changes_grace(&proposal.command)
+        || names_groups(&proposal.command)
+        || selects_claims(&proposal.command)
         || proposal.token.as_ref().is_some_and(|token| token.operation.is_new())
 }

@@ -86,7 +86,7 @@ fn spending(node: &Node, actor: &str, statement: &Statement, command: Command) -
         rules: RuleIndex::current(&node.state).unwrap().revision,
         spends: Some(statement.id),
     };
-    Proposal { actor: Some(caller(actor)), token: None, command, guard: Some(guard) }
+    Proposal { guard: Some(guard), ..Proposal::new(Some(caller(actor)), command) }
 }
 
 fn can_spend(node: &mut Node, actor: &str, statement: &Statement) -> bool {

@@ -67,12 +67,8 @@ fn idempotency_record_of_the_largest_secret_is_small_from_version_23() {
             digest: Digest([2; 32]),
         };
         let actor = Some(caller(&"c".repeat(CallerName::LEN_MAX)));
-        let proposal = Proposal {
-            actor,
-            token: Some(token),
-            command: put_to_largest_secret(node),
-            guard: None,
-        };
+        let proposal =
+            Proposal { token: Some(token), ..Proposal::new(actor, put_to_largest_secret(node)) };
         let signed = node.sign(1, &node.key, vec![proposal]);
         let first = node.apply_signed(&signed);
         if version == OLD {

@@ -88,6 +88,9 @@ pub(super) fn add_credentials(node: &mut Node) {
         ca_pem: String::new(),
         rules: vec![],
         added_keys: vec![],
+        groups_claim: None,
+        display_claim: None,
+        audit_claims: Vec::new(),
     };
     succeeds(node, CredentialChange::SetIssuer("k8s".parse().unwrap(), Some(issuer), None).into());
     let point = AccessPoint { description: Default::default(), policies: [].into() };

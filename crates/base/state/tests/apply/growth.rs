@@ -27,7 +27,7 @@ fn apply_with_tokens(node: &mut Node, commands: Vec<Command>) {
     let proposals = (first..).zip(commands).map(|(number, command)| {
         let (token, digest) = (number.to_be_bytes(), Digest([0; 32]));
         let token = Token { token, operation: Permission::CreateKey, digest };
-        Proposal { actor: Some(caller("admin")), token: Some(token), command, guard: None }
+        Proposal { token: Some(token), ..Proposal::new(Some(caller("admin")), command) }
     });
     let signed = node.sign(1, &node.key, proposals.collect());
     for outcome in node.apply_signed(&signed) {

@@ -137,12 +137,8 @@ impl Node {
     }
 
     fn signed_by(&self, signer: u64, key: &Ed25519KeyPair, commands: Vec<Command>) -> SignedBatch {
-        let commands = commands.into_iter().map(|command| Proposal {
-            actor: Some(caller("admin")),
-            token: None,
-            command,
-            guard: None,
-        });
+        let commands =
+            commands.into_iter().map(|command| Proposal::new(Some(caller("admin")), command));
         self.sign(signer, key, commands.collect())
     }
 
@@ -478,10 +474,8 @@ fn repeated_token_returns_the_first_outcome_and_a_reused_one_is_refused() {
     };
     let tokened = |node: &Node, id, digest| {
         let proposal = Proposal {
-            actor: Some(caller("admin")),
             token: Some(token(digest)),
-            command: create_key(id),
-            guard: None,
+            ..Proposal::new(Some(caller("admin")), create_key(id))
         };
         node.sign(1, &node.key, vec![proposal])
     };
@@ -513,10 +507,8 @@ fn late_repetition_does_not_undo_what_was_done_since() {
         let operation = twinkeep_core::access::Permission::EnableKey;
         let token = Token { token: [5; 16], operation, digest: Digest([1; 32]) };
         let proposal = Proposal {
-            actor: Some(caller("admin")),
             token: Some(token),
-            command: move_key(KeyEvent::Enable, expected),
-            guard: None,
+            ..Proposal::new(Some(caller("admin")), move_key(KeyEvent::Enable, expected))
         };
         node.sign(1, &node.key, vec![proposal])
     };

@@ -147,7 +147,7 @@ fn recovery_keeps_the_timing_profile() {
 
 /// The clock of the next life, signed as its first node signs.
 fn in_next_incarnation(cluster: &mut Node, command: Command) -> Outcome {
-    let commands = vec![Proposal { actor: None, token: None, command, guard: None }];
+    let commands = vec![Proposal::new(None, command)];
     let batch = Batch { not_after_ms: START_MS + Batch::TTL_MS, commands }.to_bytes();
     let (incarnation, node) = (Incarnation::new(2).unwrap(), id(101));
     let signer = Signer { cluster: CLUSTER, incarnation, epoch: Epoch::FIRST, node };

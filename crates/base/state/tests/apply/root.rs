@@ -519,7 +519,7 @@ fn unfinished_rewrap_blocks_no_ceremony_and_retired_epochs_stay_deleted() {
 /// Applies a command with a token that is the same for each `operation`.
 fn with_token(node: &mut Node, operation: Permission, digest: u8, command: Command) -> Outcome {
     let token = Some(Token { token: [5; 16], operation, digest: Digest([digest; 32]) });
-    let proposal = Proposal { actor: Some(caller("admin")), token, command, guard: None };
+    let proposal = Proposal { token, ..Proposal::new(Some(caller("admin")), command) };
     let signed = node.sign(1, &node.key, vec![proposal]);
     node.apply_signed(&signed).remove(0)
 }

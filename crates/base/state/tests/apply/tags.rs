@@ -32,7 +32,7 @@ fn may_untag(version: ClusterVersion, role: Role, action: &str) -> bool {
 
     let edit = LifecycleEdit::Untag(vec!["env".parse().unwrap()]);
     let command = LifecycleChange::Edit { key: key.id, edit, expected: key.revision }.into();
-    let proposal = Proposal { actor: Some(caller("eve")), token: None, command, guard: None };
+    let proposal = Proposal::new(Some(caller("eve")), command);
     let signed = node.sign(1, &node.key, vec![proposal]);
     match node.apply_signed(&signed).pop().unwrap() {
         Outcome::Applied(_) => true,

@@ -77,7 +77,7 @@ fn offline_migration_leaves_a_served_version_to_the_operator() {
 
 #[test]
 fn only_the_migration_may_be_proposed_before_it() {
-    let needs = |command| Proposal { actor: None, token: None, command, guard: None }.min_version();
+    let needs = |command| Proposal::new(None, command).min_version();
     let raise = Command::RaiseVersion { to: ClusterVersion::NEWEST, expected: Revision::FIRST };
     assert_eq!(needs(raise), ClusterVersion::OLDEST_READ);
     assert_eq!(needs(create_key(1)), ClusterVersion::OLDEST_SERVED);

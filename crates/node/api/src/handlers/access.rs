@@ -6,7 +6,7 @@ use std::time::Duration;
 use twinkeep_core::access::{Grant, Permission, Resource, Role, Scope};
 use twinkeep_core::credential::is_final_by_default;
 use twinkeep_core::id::Revision;
-use twinkeep_core::name::CallerName;
+use twinkeep_core::name::{CallerName, Grantee};
 use twinkeep_core::outcome::{Applied, Refusal};
 use twinkeep_core::record::{Binding, Record as _, Token};
 use twinkeep_core::tenancy::{BindingChange, BindingEdit, Defaults};
@@ -26,7 +26,7 @@ use twinkeep_pipeline::{AdmittedCall, Handle, operation as op};
 use twinkeep_proto::v1;
 use twinkeep_state::command::Command;
 
-use crate::handlers::convert;
+use crate::handlers::{convert, groups};
 
 /// `twinkeep.v1.AccessService`.
 pub(crate) struct Access {
@@ -106,7 +106,7 @@ impl Handle<op::GrantRoles> for Access {
             return Err(Invalid::Text { field: "grants", problem: problem.to_owned() }.into());
         }
         let change = Change {
-            caller: field::parse("caller", &request.caller)?,
+            caller: field::parse_with("caller", &request.caller, CallerName::parse_grantee)?,
             expected_revision: request.expected_revision,
             edit: BindingEdit::Grant(grants),
             token: self.changes.token(call, request)?,
@@ -127,7 +127,7 @@ impl Handle<op::RevokeRoles> for Access {
         let grants = grants(call, &request.grants)?;
         let revokes_admin = grants.contains(&Grant { role: Role::Admin, scope: Scope::Cluster });
         let change = Change {
-            caller: field::parse("caller", &request.caller)?,
+            caller: field::parse_with("caller", &request.caller, CallerName::parse_grantee)?,
             expected_revision: request.expected_revision,
             edit: BindingEdit::Revoke(grants.clone()),
             token: self.changes.token(call, request)?,
@@ -270,6 +270,9 @@ impl Access {
         if let BindingEdit::Grant(grants) | BindingEdit::Revoke(grants) = &change.edit {
             grants.iter().try_for_each(|grant| self.reach(call, grant.scope))?;
             call.audit_record().describe_change(|fields| fields.resolved_grants(grants));
+        }
+        if matches!(change.edit, BindingEdit::Grant(_)) {
+            groups::check_issuer(call, "caller", &change.caller).await?;
         }
         if !sees_whole_revision(call) && self.revokes_from_stranger(change)? {
             // Another node may have acknowledged the grant.
@@ -419,9 +422,9 @@ impl Handle<op::ListRoleBindings> for Access {
         request: &v1::ListRoleBindingsRequest,
     ) -> Result<v1::ListRoleBindingsResponse, CallError> {
         let size = field::page_size(request.page_size)?;
-        let after: Option<CallerName> = field::optional("page_token", &request.page_token)?;
+        let after = field::optional::<Grantee>("page_token", &request.page_token)?.map(Into::into);
         call.on_cluster()?;
-        if let Some(caller) = field::optional::<CallerName>("caller", &request.caller)? {
+        if let Some(Grantee(caller)) = field::optional("caller", &request.caller)? {
             let found = Binding::load(&*self.changes.control().view(), &caller)?;
             let bindings = found.iter().map(convert::binding).collect();
             return Ok(v1::ListRoleBindingsResponse { bindings, ..Default::default() });

@@ -54,7 +54,7 @@ impl Directory<'_> {
         document: &str,
     ) -> Option<Result<PolicyDraft, String>> {
         let (records, view) = (&self.caches.records, self.ports.control.view());
-        let caller = records.caller_in(name, peer.token_instance()).ok()?;
+        let caller = peer.access(name, records).ok()?;
         let put = Request::new(Permission::PutPolicy, Subject::Instance(instance), None);
         if !caller.decide(&put).is_allowed() || peer.instance.is_some_and(|id| id != instance) {
             return None;
@@ -93,7 +93,7 @@ impl Directory<'_> {
     /// Returns the instance of an authenticated caller, if it has exactly one.
     #[must_use]
     pub fn home_of(&self, peer: &Peer, caller: &CallerName) -> Option<Home> {
-        let caller = self.caches.records.caller_in(caller, peer.token_instance()).ok()?;
+        let caller = peer.access(caller, &self.caches.records).ok()?;
         let instance = home_instance(&self.caches.records, peer, &caller).ok()??;
         let allows = |permission| caller.rights.allow(permission, Resource::Instance(instance));
         Some(Home {

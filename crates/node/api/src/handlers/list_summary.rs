@@ -48,7 +48,7 @@ impl Directory<'_> {
             ListKind::Keys | ListKind::Aliases => List::Keys(instance),
             ListKind::Secrets => List::Secrets(instance),
         };
-        let caller = self.caches.records.caller_in(signed.caller(), None).ok()?;
+        let caller = self.caches.records.caller_in(signed.caller(), None, None).ok()?;
         let mut version = DefaultHasher::new();
         self.ports.control.changed_at(list.mark()).hash(&mut version);
         // Grants in other instances matter only for the list of instances.
@@ -69,7 +69,7 @@ impl Directory<'_> {
     #[must_use]
     pub fn list_total(&self, peer: &Peer, kind: ListKind, instance: InstanceId) -> Option<usize> {
         let Principal::AccessKey(signed) = &peer.principal else { return None };
-        let caller = self.caches.records.caller_in(signed.caller(), None).ok()?;
+        let caller = self.caches.records.caller_in(signed.caller(), None, None).ok()?;
         usize::try_from(self.stored_total(&caller, kind, instance).ok()??).ok()
     }
 

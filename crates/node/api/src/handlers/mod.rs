@@ -14,6 +14,7 @@ mod crypto;
 mod databases;
 mod external;
 mod front_end;
+mod groups;
 mod hsm;
 mod instances;
 mod keys;

@@ -145,7 +145,7 @@ impl Directory<'_> {
         use NamespaceError::Denied;
         let (name, role) = self.gate.bearer_caller(peer).await.ok_or(Denied)?;
         let records = &self.caches.records;
-        let caller = records.caller_in(&name, peer.token_instance())?;
+        let caller = peer.access(&name, records)?;
         let id = match (named.map(str::parse), peer.instance) {
             (Some(Ok(InstanceRef::Id(id))), _) | (None, Some(id)) => id,
             (Some(Ok(InstanceRef::Name(name))), _) => {

@@ -208,6 +208,15 @@ impl Replaceable for JwtIssuer {
             }
         }
         removed.value("iss", &self.issuer, &new.issuer);
+        if let Some(old) = &self.groups_claim {
+            removed.value("groups claim", old.as_str(), new.groups_claim.as_deref().unwrap_or(""));
+        }
+        removed.switch(
+            "the display claim",
+            self.display_claim.is_some(),
+            new.display_claim.is_some(),
+        );
+        removed.entries("audit claim", &self.audit_claims, &new.audit_claims);
         removed.only("audiences", &self.audiences, &new.audiences);
         // A new key set or CA is a rotation, which the request names in full.
         match (&self.keys, &new.keys) {

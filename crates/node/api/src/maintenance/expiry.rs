@@ -33,7 +33,7 @@ pub async fn find_admins(control: &dyn ControlPlane) -> Result<Vec<CallerName>, 
     let (mut admins, mut from) = (Vec::new(), Vec::new());
     loop {
         let page = Binding::list(&*control.view(), &[], &from, PAGE)?;
-        let found = page.iter().filter(|binding| binding.is_cluster_admin());
+        let found = page.iter().filter(|one| one.is_cluster_admin() && !one.caller.is_group());
         admins.extend(found.map(|binding| binding.caller.clone()));
         let Some(last) = page.get(PAGE - 1) else { return Ok(admins) };
         from = last.own_row();

@@ -473,6 +473,9 @@ proptest! {
             ca_pem: String::new(),
             rules,
             added_keys: Vec::new(),
+            groups_claim: None,
+            display_claim: None,
+            audit_claims: Vec::new(),
         };
         let is_valid = |text: &str| {
             Unverified::parse(text).and_then(|token| token.verify(&issuer, &keys, START_MS)).is_ok()

@@ -52,6 +52,7 @@ mod explain_tenants;
 mod exposure;
 mod final_lifetimes;
 mod front_ends;
+mod groups;
 mod hsm_assignment;
 mod imports;
 mod instances;

@@ -188,7 +188,7 @@ impl Scheduler {
     /// Commits a change in an epoch, and waits until this node has applied it.
     async fn propose_root(&self, epoch: Epoch, change: RootChange) -> Result<(), CallError> {
         let (control, deadline) = (&self.ports.control, deadline::after(DEADLINE_DEFAULT));
-        let proposal = Proposal { actor: None, token: None, command: change.into(), guard: None };
+        let proposal = Proposal::new(None, change.into());
         let committed = control.propose_in(epoch, proposal, deadline).await?;
         control.wait_applied(committed.reached.index, deadline).await?;
         match committed.outcome {

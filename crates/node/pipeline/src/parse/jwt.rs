@@ -13,10 +13,12 @@ use serde::Deserialize;
 use serde_json::Value;
 use twinkeep_core::clock::UnixMs;
 use twinkeep_core::credential::{BEARER_BYTES_MAX, JwtIssuer, KeySource, Rule};
+use twinkeep_core::groups::GROUPS_MAX;
 use twinkeep_core::id::{InstanceId, Revision};
 use twinkeep_core::login::JwtRole;
 use twinkeep_core::name::CallerName;
 use twinkeep_core::record::Digest;
+use twinkeep_files::text::plain;
 
 use crate::error::Unauthenticated;
 
@@ -26,6 +28,8 @@ pub const KEY_SET_BYTES_MAX: usize = 64 << 10;
 const KEYS_MAX: usize = 32;
 /// Most characters of `sub` that are kept, which bounds the cache of verified tokens.
 const SUBJECT_CHARS_MAX: usize = 1024;
+/// Most bytes of a display name, or of an audit claim with its name: one resource of a record.
+const LABEL_BYTES_MAX: usize = 256;
 /// How far the issuer's clock may be ahead.
 const CLOCK_SKEW_MS: u64 = 60_000;
 /// In a caller template, stands for a hash of `sub`. No other claim can be hashed: OpenID Connect
@@ -221,6 +225,19 @@ pub struct Claims {
     pub expires_ms: UnixMs,
     /// The digest of the key that signed it, if the issuer's keys are stored.
     pub stored_key: Option<Digest>,
+    /// Its groups; `None` if the issuer has no groups claim, or they are missing or incomplete.
+    pub groups: Option<Vec<String>>,
+    /// What else audit records show of it.
+    pub labels: Labels,
+}
+
+/// The claims that an issuer selects for people to read, made safe to print.
+#[derive(Debug, PartialEq, Eq)]
+pub struct Labels {
+    /// The value of the display claim.
+    pub display_name: Option<String>,
+    /// Each audit claim that the token has, as `NAME=VALUE`.
+    pub claims: Vec<String>,
 }
 
 impl<'a> Unverified<'a> {
@@ -317,6 +334,8 @@ impl<'a> Unverified<'a> {
             default_instance: rule.default_instance,
             subject: signed.subject(),
             stored_key: signed.stored_key,
+            groups: issuer.groups_claim.as_ref().and_then(|name| groups(claims, name)),
+            labels: signed.labels(),
             expires_ms,
         })
     }
@@ -332,6 +351,22 @@ pub(crate) struct Signed<'a> {
 impl Signed<'_> {
     pub(crate) fn subject(&self) -> String {
         self.claims["sub"].as_str().unwrap_or_default().chars().take(SUBJECT_CHARS_MAX).collect()
+    }
+
+    pub(crate) fn labels(&self) -> Labels {
+        let cut = |mut text: String| {
+            text.truncate(text.floor_char_boundary(LABEL_BYTES_MAX));
+            text
+        };
+        let value = |name: &String| {
+            let values = Vec::from_iter(texts(claim(&self.claims, name)));
+            Some(plain(&values.join(","))).filter(|value| !value.is_empty())
+        };
+        let named = |name: &String| value(name).map(|value| cut(format!("{name}={value}")));
+        Labels {
+            display_name: self.issuer.display_claim.as_ref().and_then(value).map(cut),
+            claims: self.issuer.audit_claims.iter().filter_map(named).collect(),
+        }
     }
 
     /// Tells whether it is a pod's token that Kubernetes would refuse once the pod is deleted.
@@ -433,6 +468,17 @@ fn texts(value: Option<&Value>) -> impl Iterator<Item = String> {
         .into_iter()
         .flat_map(|value| value.as_array().map_or(std::slice::from_ref(value), Vec::as_slice))
         .filter_map(text)
+}
+
+/// Returns the groups that a claim lists, unless the token may have others. Entra ID replaces a
+/// long list by a link in `_claim_names`, or by `hasgroups`.
+fn groups(claims: &Value, name: &str) -> Option<Vec<String>> {
+    let is_elsewhere = claim(&claims["_claim_names"], name).is_some()
+        || name == "groups" && claims.get("hasgroups").is_some();
+    let value = claim(claims, name).filter(|_| !is_elsewhere)?;
+    let all = value.as_array().map_or(std::slice::from_ref(value), Vec::as_slice);
+    let name = |one: &Value| text(one).filter(|_| !one.is_boolean());
+    (all.len() <= GROUPS_MAX).then(|| all.iter().map(name).collect())?
 }
 
 /// Returns the text for `{name}` in a caller template.

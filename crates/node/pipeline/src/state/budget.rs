@@ -1,9 +1,11 @@
 //! Divides `api.key-cache-mib` and `api.secret-cache-mib` between the caches that grow with the
 //! number of keys and secrets, and estimates the memory of their entries.
 
+use twinkeep_core::access::PermissionSet;
 use twinkeep_core::lifecycle::AliasTargets;
+use twinkeep_core::name::CallerName;
 use twinkeep_core::policy::Policy;
-use twinkeep_core::record::{KeyRecord, KeyVersionRecord};
+use twinkeep_core::record::{Binding, KeyRecord, KeyVersionRecord};
 use twinkeep_core::secret::{Secret, SecretInstances, Value, Version};
 use twinkeep_crypto::{KeyHandle, transit};
 
@@ -59,6 +61,19 @@ pub(super) fn key_bytes(key: &KeyRecord) -> usize {
 fn policy_bytes(policy: &Policy) -> usize {
     let source = policy.source().map_or(0, str::len);
     minicbor::to_vec(policy).map_or(0, |encoded| 16 * (encoded.len() - source) + source)
+}
+
+pub(super) fn names_bytes(names: &[CallerName]) -> usize {
+    names.iter().map(|name| size_of::<CallerName>() + BLOCK + name.as_str().len()).sum()
+}
+
+/// A role is kept in the binding, in the rights, and with the group that gives it. The statements
+/// of policies are shared.
+pub(super) fn person_bytes(binding: &Binding, groups: &[CallerName]) -> usize {
+    let policies = binding.attached.policies.iter().map(|one| {
+        size_of_val(one) + BLOCK + size_of::<PermissionSet>() * one.policy.statements().len()
+    });
+    1024 + 160 * binding.grants.len() + policies.sum::<usize>() + names_bytes(groups)
 }
 
 pub(super) fn version_bytes(version: &KeyVersionRecord) -> usize {

@@ -1,6 +1,7 @@
 //! A caller's binding, prepared for the checks of each call.
 
 mod credentials;
+mod groups;
 
 use std::collections::BTreeMap;
 use std::hash::{BuildHasher as _, Hash};
@@ -17,6 +18,9 @@ use twinkeep_core::state::{Fault, Read};
 use twinkeep_crypto::Call;
 
 use self::credentials::Credentials;
+pub(crate) use self::groups::Group;
+use self::groups::Groups;
+pub use self::groups::PresentedGroups;
 use super::tenant::Tenant;
 
 /// A caller with its roles and policies.
@@ -28,7 +32,7 @@ pub struct Caller {
     pub rights: Rights,
     /// Identifies the caller and its tenant for fair sharing of workers; see [`Call::share`].
     pub share: u64,
-    /// Its stored roles.
+    /// Its roles and policies, with those of its groups.
     pub binding: Binding,
     /// Where a policy allows it something.
     pub(crate) policy_scopes: Vec<InstanceId>,
@@ -42,6 +46,8 @@ pub struct Caller {
     pub(super) reach: OnceLock<Reach>,
     /// See [`Self::with_credentials`].
     credentials: Option<Box<Credentials>>,
+    /// See [`Self::with_groups`].
+    groups: Option<Box<Groups>>,
 }
 
 /// Where a caller's cluster-wide roles and policies apply.
@@ -136,6 +142,7 @@ impl Caller {
             instances: OnceLock::new(),
             reach: OnceLock::new(),
             credentials: None,
+            groups: None,
             policy_scopes,
             binding,
         }

@@ -1,6 +1,6 @@
 //! The key sets of JWT issuers, and the tokens that were verified lately.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,19 +10,24 @@ use parking_lot::Mutex;
 use twinkeep_audit::call::Resource;
 use twinkeep_core::clock::{Clock, UnixMs};
 use twinkeep_core::credential::{JwtIssuer, JwtIssuers, KeySource};
+use twinkeep_core::groups::TokenGroups;
 use twinkeep_core::id::Revision;
-use twinkeep_core::name::IssuerName;
+use twinkeep_core::name::{CallerName, IssuerName};
 use twinkeep_files::text::plain;
 use twinkeep_outbound::{Client, Guard, Limits, trusting};
 
 use crate::error::Unauthenticated;
-use crate::limits::RECORDS_CACHED_MAX;
 use crate::metrics::JWKS_FETCHES_TOTAL;
-use crate::parse::jwt::{Claims, KEY_SET_BYTES_MAX, KeySet, Signed, UNTRUSTED, Unverified};
+use crate::parse::jwt::{Claims, KEY_SET_BYTES_MAX, KeySet, Labels, Signed, UNTRUSTED, Unverified};
 use crate::state::audit_detail::add;
+use crate::state::budget;
 use crate::state::cache::Bounded;
+use crate::state::caller::PresentedGroups;
 use crate::state::records::Records;
 
+/// The memory of a verified token without its groups and texts, and of all tokens.
+const VERIFIED_BYTES: usize = 256;
+const CACHE_BYTES: usize = 96 << 20;
 /// How long a token's signature is not checked again.
 const VERIFIED_MS: u64 = 60_000;
 /// How long a fetched key set is used before it is fetched again.
@@ -52,8 +57,22 @@ pub struct Verified {
     pub issuer: IssuerName,
     /// Its name in audit records.
     pub(crate) audit_resources: Vec<Resource>,
+    /// Its groups, if the issuer has a groups claim.
+    pub(crate) groups: Option<Arc<PresentedGroups>>,
     revision: Revision,
     checked_ms: UnixMs,
+}
+
+/// Leaves out the groups that cannot be named, since they have neither an Allow nor a Deny.
+pub(crate) fn presented_groups(
+    issuer: &IssuerName,
+    names: Option<Vec<String>>,
+) -> Arc<PresentedGroups> {
+    let groups = names.map(|names| {
+        let named = names.iter().filter_map(|name| CallerName::of_group(issuer, name));
+        Vec::from_iter(BTreeSet::from_iter(named))
+    });
+    PresentedGroups::of(TokenGroups { issuer: issuer.clone(), groups })
 }
 
 /// Returns the resources that name a JWT in audit records.
@@ -61,7 +80,13 @@ pub(crate) fn audit_resources(issuer: &IssuerName, claims: &Claims) -> Vec<Resou
     let mut all = Vec::new();
     add(&mut all, "jwt-issuer", issuer);
     add(&mut all, "jwt-subject", &claims.subject);
+    add_labels(&mut all, &claims.labels);
     all
+}
+
+pub(crate) fn add_labels(resources: &mut Vec<Resource>, labels: &Labels) {
+    labels.display_name.iter().for_each(|name| add(resources, "display-name", name));
+    labels.claims.iter().for_each(|claim| add(resources, "jwt-claim", claim));
 }
 
 impl Verified {
@@ -120,7 +145,12 @@ impl Jwts {
             clock,
             waiters: Arc::new(tokio::sync::Semaphore::new(WAITERS_MAX)),
             slots: Mutex::default(),
-            verified: Bounded::new("jwts", RECORDS_CACHED_MAX),
+            verified: Bounded::with_budget("jwts", CACHE_BYTES, |one: &Arc<Verified>| {
+                let groups = one.groups.iter().filter_map(|it| it.token.groups.as_deref());
+                VERIFIED_BYTES
+                    + 640 * one.audit_resources.len()
+                    + groups.map(budget::names_bytes).sum::<usize>()
+            }),
         }
     }
 
@@ -156,8 +186,10 @@ impl Jwts {
             let keys = keys.ok_or(NO_KEYS);
             let checked_ms = self.clock.unix_ms();
             match keys.and_then(|keys| token.verify(issuer, &keys, checked_ms)) {
-                Ok(claims) => {
+                Ok(mut claims) => {
+                    let groups = issuer.groups_claim.as_ref();
                     let verified = Arc::new(Verified {
+                        groups: groups.map(|_| presented_groups(name, claims.groups.take())),
                         audit_resources: audit_resources(name, &claims),
                         claims,
                         issuer: name.clone(),

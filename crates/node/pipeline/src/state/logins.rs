@@ -7,6 +7,7 @@ use twinkeep_audit::call::Resource;
 use twinkeep_core::access_key::AccessKey;
 use twinkeep_core::clock::UnixMs;
 use twinkeep_core::credential::{Credential, CredentialId, JwtIssuers};
+use twinkeep_core::groups::TokenGroups;
 use twinkeep_core::id::TokenId;
 use twinkeep_core::login::{
     Claims, LoginRole, Method, RoleIdentity, RoleSettings, SecretId, Source, TokenState, Via,
@@ -22,7 +23,7 @@ use crate::parse::login_token::MacKey;
 use crate::ports::{ControlPlane, KeyCustody};
 use crate::state::audit_detail::add;
 use crate::state::cache::Bounded;
-use crate::state::caller::account;
+use crate::state::caller::{PresentedGroups, account};
 use crate::state::records::{Cached, Records, Stamped};
 use crate::state::tenant::Tenant;
 
@@ -46,6 +47,8 @@ pub struct ShortLived {
     pub(crate) identity: Option<RoleIdentity>,
     /// The name under which limits count its calls.
     pub(crate) account: CallerName,
+    /// For a JWT role, its issuer. The token does not list the groups.
+    pub(crate) groups: Option<Arc<PresentedGroups>>,
     /// The rows that the other fields depend on.
     rows: Vec<Stamped>,
     audit_resources: OnceLock<Vec<Resource>>,
@@ -71,6 +74,10 @@ impl ShortLived {
             }
             _ => None,
         };
+        let groups = role.as_ref().and_then(|role| match &role.method {
+            Method::Jwt(jwt) => Some(TokenGroups { issuer: jwt.issuer.clone(), groups: None }),
+            _ => None,
+        });
         let (rows, audit_resources) = (reader.rows, OnceLock::new());
         Ok(Self {
             claims,
@@ -80,6 +87,7 @@ impl ShortLived {
             role,
             identity,
             account,
+            groups: groups.map(PresentedGroups::of),
             rows,
             audit_resources,
         })

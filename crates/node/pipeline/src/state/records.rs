@@ -9,6 +9,7 @@
 //! require that index from every node: if it advanced with the stamp, a node without a leader would
 //! block their calls on a change that does not concern them.
 
+use std::collections::BTreeMap;
 use std::hash::Hash;
 use std::ops::Deref;
 use std::sync::Arc;
@@ -18,7 +19,8 @@ use twinkeep_core::access_key::{AccessKey, AccessKeyId};
 use twinkeep_core::access_point::{ClientKey, ClientKeyId, DeletedClientKeys};
 use twinkeep_core::ca::CaRecord;
 use twinkeep_core::credential::{Credential, CredentialId, JwtIssuers};
-use twinkeep_core::id::{Incarnation, InstanceId, KeyId, KeyVersionNumber, ValueId};
+use twinkeep_core::groups::{self, Membership};
+use twinkeep_core::id::{Incarnation, InstanceId, KeyId, KeyVersionNumber, Revision, ValueId};
 use twinkeep_core::instance::KeyCount;
 use twinkeep_core::lifecycle::{AliasTargets, InstanceAlias};
 use twinkeep_core::name::{CallerName, InstanceName};
@@ -37,13 +39,15 @@ use crate::parse::reference::{AliasRef, InstanceRef};
 use crate::ports::{ControlPlane, InstanceSet, InstanceTable, Ports};
 use crate::state::budget::{self, Budget};
 use crate::state::cache::Bounded;
-use crate::state::caller::{Caller, Reach};
+use crate::state::caller::{Caller, Group, PresentedGroups, Reach};
 use crate::state::client_key::ParsedClientKey;
 use crate::state::tenant::Tenant;
 
 /// Larger values of secrets are read from the store each time, so that they do not displace many
 /// small ones.
 const CACHED_VALUE_BYTES_MAX: usize = 2048;
+/// The memory for callers with the access of their groups.
+const PEOPLE_BYTES: usize = 64 << 20;
 
 /// Decoded records of the replicated state. An entry is valid until its record changes.
 pub struct Records {
@@ -56,6 +60,10 @@ pub struct Records {
     instances: Cache<InstanceRecord, InstanceRecord>,
     callers: Cache<Binding, Caller>,
     confined_callers: Bounded<(CallerName, InstanceId), Cached<Caller>>,
+    /// Callers with the access of their groups.
+    people: Bounded<PersonId, Cached<Caller>>,
+    groups: Cache<Binding, Group>,
+    group_issuers: Cache<JwtIssuers, JwtIssuers>,
     aliases: Cache<AliasTargets, AliasTargets>,
     network: Cache<Network, Network>,
     access_keys: Cache<AccessKey, AccessKey>,
@@ -77,6 +85,13 @@ pub struct Records {
 
 type Cache<R, V> = Bounded<<R as Record>::Id, Cached<V>>;
 
+/// A caller's name, the instance that it is confined to, and the digest of its groups.
+type PersonId = (CallerName, Option<InstanceId>, Option<[u8; 32]>);
+
+fn or_no_issuers(all: Option<JwtIssuers>) -> JwtIssuers {
+    all.unwrap_or(JwtIssuers { issuers: BTreeMap::new(), revision: Revision::FIRST })
+}
+
 /// The trusted generations of the caller CA.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct CallerCas {
@@ -94,6 +109,8 @@ impl CallerCas {
 pub struct Cached<V> {
     shared: Arc<Shared<V>>,
     row: Stamped,
+    /// A second row that the value depends on.
+    other_row: Option<Stamped>,
     shown_at: u64,
 }
 
@@ -117,7 +134,7 @@ impl<V> Cached<V> {
 
 impl<V> Clone for Cached<V> {
     fn clone(&self) -> Self {
-        Self { shared: Arc::clone(&self.shared), row: self.row, shown_at: self.shown_at }
+        Self { shared: Arc::clone(&self.shared), ..*self }
     }
 }
 
@@ -166,6 +183,14 @@ impl Records {
             instances: Bounded::new("instances", RECORDS_CACHED_MAX),
             callers: Bounded::new("callers", RECORDS_CACHED_MAX),
             confined_callers: Bounded::new("confined_callers", RECORDS_CACHED_MAX),
+            groups: Bounded::new("groups", RECORDS_CACHED_MAX),
+            group_issuers: Bounded::new("group_issuers", 1),
+            people: Bounded::with_budget("people", PEOPLE_BYTES, |one: &Cached<Caller>| {
+                budget::person_bytes(
+                    &one.binding,
+                    one.membership().map_or(&[], |it| &it.groups[..]),
+                )
+            }),
             aliases: Bounded::with_budget(
                 "aliases",
                 budget.aliases,
@@ -367,9 +392,64 @@ impl Records {
         Ok(caller.expect("every row gives a caller"))
     }
 
-    /// As [`Self::caller`], with only the access of one credential: that in an instance if it is
-    /// confined to one, and otherwise all that is not local.
+    /// As [`Self::caller`], with the access of one credential. It may be confined to an instance,
+    /// and may list groups.
     pub fn caller_in(
+        &self,
+        name: &CallerName,
+        only: Option<InstanceId>,
+        presented: Option<&PresentedGroups>,
+    ) -> Result<Cached<Caller>, Fault> {
+        let (token, issuers) = (presented.map(|groups| &groups.token), self.issuers()?);
+        if groups::issuers_of(&issuers, name, token).next().is_none() {
+            return Ok(Cached { other_row: Some(issuers.row), ..self.own_access(name, only)? });
+        }
+        let id = (name.clone(), only, presented.map(|groups| groups.digest));
+        let before = match self.people.get(&id) {
+            Some(kept) if self.is_current(&kept) => return Ok(kept),
+            before => before,
+        };
+        let other_row = Some(Stamped::now(&*self.control, groups::access_mark()));
+        let own = self.own_access(name, only)?;
+        let issuers = self.fetch_for_groups(&self.group_issuers, &(), or_no_issuers)?;
+        let value = own.with_groups(Membership::of(&issuers, name, token), self)?;
+        let shown_at = match before {
+            Some(before) if *before == value => before.shown_at,
+            _ => own.shown_at.max(self.control.shown_at(groups::access_mark())),
+        };
+        let shared = Arc::new(Shared { value, noted_in: AtomicU32::new(0) });
+        let kept = Cached { shared, row: own.row, other_row, shown_at };
+        let tenant = only.map_or_else(|| Tenant::of_caller(&own.binding), Tenant::of);
+        self.people.insert(id, kept.clone(), tenant);
+        Ok(kept)
+    }
+
+    /// Returns the access of a group.
+    pub(super) fn group(&self, name: &CallerName) -> Result<Cached<Group>, Fault> {
+        self.fetch_for_groups(&self.groups, name, |binding: Option<Binding>| {
+            Group::of(binding.unwrap_or_else(|| Binding::empty(name.clone())))
+        })
+    }
+
+    /// For a record that people's access is built from. It is checked against the stamp that they
+    /// are: the stamps of one entry move one by one, so its own could still look current.
+    fn fetch_for_groups<R: Record, V: PartialEq>(
+        &self,
+        cache: &Cache<R, V>,
+        id: &R::Id,
+        compile: impl FnOnce(Option<R>) -> V,
+    ) -> Result<Cached<V>, Fault>
+    where
+        R::Id: Clone + Eq + Hash,
+    {
+        let (tenant, compile) = (|_: &R| Tenant::NONE, |record| Some(compile(record)));
+        let found = self.fetch_marked(cache, id, groups::access_mark, tenant, compile)?;
+        Ok(found.expect("every row gives a value"))
+    }
+
+    /// Returns a caller without its groups: with its access in an instance if it is confined to
+    /// one, and otherwise with all that is not local.
+    pub(crate) fn own_access(
         &self,
         name: &CallerName,
         only: Option<InstanceId>,
@@ -404,7 +484,7 @@ impl Records {
     /// Returns the tenant whose share of the caches a caller's credentials take. If the store
     /// fails, the call fails when it looks up the caller itself.
     pub(super) fn tenant_of(&self, name: &CallerName) -> Tenant {
-        self.caller_in(name, None).map_or(Tenant::NONE, |one| Tenant::of_caller(&one.binding))
+        self.own_access(name, None).map_or(Tenant::NONE, |one| Tenant::of_caller(&one.binding))
     }
 
     fn tenant_of_credential(&self, credential: &Credential) -> Tenant {
@@ -457,9 +537,16 @@ impl Records {
         Ok(deleted.and_then(|all| Some(all.keys.iter().find(|(key, _)| *key == id)?.1.clone())))
     }
 
-    /// Returns the trusted JWT issuers.
+    /// Returns the trusted JWT issuers, if there are any.
     pub fn jwt_issuers(&self) -> Result<Option<Cached<JwtIssuers>>, Fault> {
-        self.fetch(&self.jwt_issuers, &(), |all| all)
+        Ok(Some(self.issuers()?).filter(|all| !all.issuers.is_empty()))
+    }
+
+    /// Every call reads the issuers, so their absence is cached too.
+    fn issuers(&self) -> Result<Cached<JwtIssuers>, Fault> {
+        let compile = |all| Some(or_no_issuers(all));
+        let all = self.fetch_row(&self.jwt_issuers, &(), |_: &JwtIssuers| Tenant::NONE, compile)?;
+        Ok(all.expect("every row gives issuers"))
     }
 
     /// Returns a secret's metadata.
@@ -512,7 +599,7 @@ impl Records {
     /// Tells whether a record is certainly the newest. After `false` it may still be: look it up
     /// again.
     pub(crate) fn is_current<V>(&self, kept: &Cached<V>) -> bool {
-        kept.row.holds(&*self.control)
+        kept.row.holds(&*self.control) && kept.other_row.is_none_or(|row| row.holds(&*self.control))
     }
 
     /// Returns the control plane that the records come from.
@@ -558,11 +645,25 @@ impl Records {
     where
         R::Id: Clone + Eq + Hash,
     {
+        self.fetch_marked(cache, id, || RowMark::of(R::TABLE, &R::row(id)), tenant, compile)
+    }
+
+    fn fetch_marked<R: Record, V: PartialEq>(
+        &self,
+        cache: &Cache<R, V>,
+        id: &R::Id,
+        mark: impl FnOnce() -> RowMark,
+        tenant: impl FnOnce(&R) -> Tenant,
+        compile: impl FnOnce(Option<R>) -> Option<V>,
+    ) -> Result<Option<Cached<V>>, Fault>
+    where
+        R::Id: Clone + Eq + Hash,
+    {
         let before = match cache.get(id) {
             Some(kept) if self.is_current(&kept) => return Ok(Some(kept)),
             before => before,
         };
-        let row = Stamped::now(&*self.control, RowMark::of(R::TABLE, &R::row(id)));
+        let row = Stamped::now(&*self.control, mark());
         let record = R::load(&*self.control.view(), id)?;
         let tenant = record.as_ref().map_or(Tenant::NONE, tenant);
         let Some(value) = compile(record) else { return Ok(None) };
@@ -577,6 +678,7 @@ impl Records {
         let kept = Cached {
             shared: Arc::new(Shared { value, noted_in: AtomicU32::new(0) }),
             row,
+            other_row: None,
             shown_at,
         };
         cache.insert(id.clone(), kept.clone(), tenant);

@@ -19,6 +19,7 @@ use crate::error::{CallError, Unauthenticated};
 use crate::parse::jwt::{UNTRUSTED, Unverified};
 use crate::ports::Freshness;
 use crate::state::Caches;
+use crate::state::caller::Caller;
 use crate::state::client_key::ParsedClientKey;
 use crate::state::jwts::Verified;
 use crate::state::logins::ShortLived;
@@ -184,6 +185,16 @@ impl Authenticated {
         if let Proof::ShortLived(token) = &self.proof { token.claims.instance() } else { None }
     }
 
+    /// Returns the caller with the access that the credential gives it now.
+    pub(super) fn access(&self, records: &Records) -> Result<Cached<Caller>, Fault> {
+        let groups = match &self.proof {
+            Proof::Jwt(verified, _) => verified.groups.as_deref(),
+            Proof::ShortLived(token) => token.groups.as_deref(),
+            _ => None,
+        };
+        records.caller_in(&self.name, self.instance(), groups)
+    }
+
     /// Returns the login role of a credential that is confined to an instance.
     pub(super) fn role(&self) -> Option<&RoleIdentity> {
         if let Proof::ShortLived(token) = &self.proof { token.identity.as_ref() } else { None }
@@ -336,6 +347,7 @@ async fn verify_jwt(bearer: &Presented, caches: &Caches) -> Result<Authenticated
 
 fn jwt(bearer: &Presented, verified: Arc<Verified>, all: Cached<JwtIssuers>) -> Authenticated {
     *bearer.default_instance.lock() = verified.claims.default_instance;
+    bearer.groups.lock().clone_from(&verified.groups);
     Authenticated {
         name: verified.claims.caller.clone(),
         expires_ms: Some(verified.claims.expires_ms),

@@ -122,7 +122,7 @@ pub(super) fn assume(
     if records.control().freshness() != Freshness::Fresh {
         return Err(Unauthenticated::Unverifiable(NO_LEADER).into());
     }
-    let caller = records.caller(&signed.caller)?;
+    let caller = records.caller_in(&signed.caller, None, None)?;
     if let Some(deny) = caller.binding.denies_login_to(role.key.instance, source(&record.peer)) {
         record.annotate(|fields| {
             fields.instance = Some(role.key.instance);

@@ -15,6 +15,7 @@ use zeroize::Zeroizing;
 
 use crate::error::Unauthenticated;
 use crate::parse::jwt::TOO_LONG;
+use crate::state::caller::PresentedGroups;
 
 /// Starts the text of a stored token.
 pub const PREFIX: &str = "tkt_";
@@ -76,6 +77,8 @@ pub(super) struct Presented {
     keep_in: LastToken,
     /// The default instance of the JWT's rule, as of its last verification.
     pub(super) default_instance: Mutex<Option<InstanceId>>,
+    /// Its groups, as of its last verification.
+    pub(super) groups: Mutex<Option<Arc<PresentedGroups>>>,
     /// The instance to which a short-lived token is confined, once its MAC was verified.
     pub(super) instance: OnceLock<Option<InstanceId>>,
     pub(super) connection: Option<ConnectInfo>,
@@ -135,6 +138,7 @@ impl Bearer {
             token,
             keep_in,
             default_instance: Mutex::default(),
+            groups: Mutex::default(),
             instance: OnceLock::new(),
             connection: connection.cloned(),
             refusal: OnceLock::new(),

@@ -311,6 +311,9 @@ impl AdmittedCall {
                 Err(CallError::DeniedByPolicy(denied))
             }
             None => {
+                if let Some(group) = self.caller.allowing_group(request, &decision) {
+                    self.audit_record.annotate(|fields| fields.group(group));
+                }
                 self.audit_record.set_authorized(true);
                 self.used_access.lock().push((request.permission, request.subject.resource()));
                 self.note_reached(request.subject.resource());
@@ -498,10 +501,7 @@ impl AdmittedCall {
         if records.is_current(&self.caller) {
             return Ok(true);
         }
-        let (now, source) = (
-            records.caller_in(&self.caller.name, self.authenticated.instance())?,
-            self.audit_record.source(),
-        );
+        let (now, source) = (self.authenticated.access(records)?, self.audit_record.source());
         let retains = |used: &(Permission, Resource)| now.retains(&self.caller, *used, source);
         Ok(now.holds(self.operation.permission)
             && now.denying_statement(self.operation.permission, source).is_none()

@@ -178,10 +178,9 @@ impl Gate {
         authenticated: Authenticated,
         permit: Option<Permit>,
     ) -> Result<CheckedCaller, CallError> {
-        let name = &authenticated.name;
         // Read before the state, so that the response never claims a newer index than it reflects.
         let state_index = self.control.applied_index();
-        let caller = self.caches.records.caller_in(name, authenticated.instance())?;
+        let caller = authenticated.access(&self.caches.records)?;
         // Before the permission, because a denied write costs a synced audit record.
         count_for_caller(&self.caches, operation, &caller, authenticated.account(), &*self.clock)?;
         if !caller.holds(operation.permission) {
@@ -214,7 +213,7 @@ impl Gate {
         let Some(slot) = peer.spare.as_ref().filter(|slot| !slot.try_promote()) else {
             return Ok(());
         };
-        let caller = self.caches.records.caller_in(&sender.name, sender.instance())?;
+        let caller = sender.access(&self.caches.records)?;
         let has = |permission| caller.rights.allow(permission, Resource::Cluster);
         if !has(Permission::GetClusterStatus) && !has(Permission::Unseal) {
             let has_slot = peer.account.as_ref().is_some_and(|one| one.displace_larger_instance());

@@ -138,7 +138,9 @@ impl Changes {
             Verdict::Pass(guard) => guard,
             Verdict::Repeat(earlier) => return Ok(*earlier),
         };
-        let proposal = Proposal { actor: Some(call.caller().clone()), token, command, guard };
+        let groups = call.access().groups_with_access().clone();
+        let proposal =
+            Proposal { actor: Some(call.caller().clone()), token, command, guard, groups };
         let done = self.submit(call, epoch, proposal).await?;
         if let Done::Applied(_, reached) = &done {
             if is_indexed {

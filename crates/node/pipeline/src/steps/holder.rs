@@ -15,7 +15,7 @@ use super::message::AuditFields;
 use super::{Gate, Peer, Principal};
 use crate::error::Unauthenticated;
 use crate::parse::jwt::Claims;
-use crate::state::jwts::audit_resources;
+use crate::state::jwts::{audit_resources, presented_groups};
 use crate::state::logins::ShortLived;
 
 const REVOKED: &str = "revoked-credential";
@@ -138,9 +138,11 @@ impl Gate {
             Holder { credential, is_unlimited: true, ..Holder::new(&claims.caller, is_valid) }
         };
         if let Some(known) = self.caches.jwts.known(&bearer.sha256, &all, now_ms) {
+            bearer.groups.lock().clone_from(&known.groups);
             return Some(holder(&known.claims, known.audit_resources.clone()));
         }
-        let (issuer, claims) = self.caches.jwts.identify(&bearer.text, &all)?;
+        let (issuer, mut claims) = self.caches.jwts.identify(&bearer.text, &all)?;
+        *bearer.groups.lock() = Some(presented_groups(&issuer, claims.groups.take()));
         Some(holder(&claims, audit_resources(&issuer, &claims)))
     }
 

@@ -29,6 +29,7 @@ use crate::parse::jwt::{UNTRUSTED, Unverified};
 use crate::parse::reference::InstanceRef;
 use crate::ports::Freshness;
 use crate::state::Caches;
+use crate::state::jwts::add_labels;
 use crate::state::logins::{ShortLived, mac_key};
 use crate::state::records::Records;
 
@@ -79,7 +80,8 @@ pub(super) fn find(
     caches: &Caches,
 ) -> Result<Option<Arc<ShortLived>>, CallError> {
     let token = caches.logins.find(&bearer.text, &bearer.sha256, &caches.records)?;
-    if let Some(ShortLived { claims, .. }) = token.as_deref() {
+    if let Some(ShortLived { claims, groups, .. }) = token.as_deref() {
+        bearer.groups.lock().clone_from(groups);
         bearer.instance.get_or_init(|| claims.instance());
         if let Source::Jwt { default_instance, .. } = claims.source {
             *bearer.default_instance.lock() = default_instance;
@@ -296,6 +298,7 @@ impl Gate {
         record.annotate(|fields| {
             fields.detail("jwt-issuer", &role.issuer);
             fields.detail("jwt-subject", signed.subject());
+            add_labels(&mut fields.resources, &signed.labels());
         });
         match signed.check_role(role, self.clock.unix_ms()) {
             Ok(until_ms) => {

@@ -34,7 +34,7 @@ impl Gate {
     ) {
         let Some(connection) = peer.account.as_ref().filter(|one| !one.has_owner()) else { return };
         let tenant = only.map(Tenant::of).or_else(|| {
-            Some(Tenant::of_caller(&self.caches.records.caller_in(name, None).ok()?.binding))
+            Some(Tenant::of_caller(&self.caches.records.own_access(name, None).ok()?.binding))
         });
         connection.set_owner(&account(name, only), tenant.unwrap_or(Tenant::NONE).number());
     }

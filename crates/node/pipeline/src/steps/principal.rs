@@ -9,14 +9,16 @@ use twinkeep_audit::call::{self, PrincipalKind};
 use twinkeep_core::access_key::AccessKeyId;
 use twinkeep_core::id::{ClusterId, InstanceId};
 use twinkeep_core::name::CallerName;
+use twinkeep_core::state::Fault;
 use twinkeep_net::budget::Account;
 use twinkeep_net::{ConnectInfo, SpareSlot};
 use twinkeep_pki::{Facts, Identity};
 
 use super::bearer::{Bearer, LastToken};
 use crate::error::Unauthenticated;
+use crate::state::caller::Caller;
 use crate::state::client_key::ParsedClientKey;
-use crate::state::records::Cached;
+use crate::state::records::{Cached, Records};
 
 /// The credential that a call comes with. The pipeline resolves it to a caller.
 #[derive(Debug, Clone, Default)]
@@ -129,6 +131,16 @@ impl Peer {
             Principal::Bearer(bearer) => *bearer.0.instance.get()?,
             _ => None,
         }
+    }
+
+    /// Returns a caller with the access that this credential gives it. A token must have been
+    /// checked.
+    pub fn access(&self, name: &CallerName, records: &Records) -> Result<Cached<Caller>, Fault> {
+        let groups = match &self.principal {
+            Principal::Bearer(bearer) => bearer.0.groups.lock().clone(),
+            _ => None,
+        };
+        records.caller_in(name, self.token_instance(), groups.as_deref())
     }
 
     /// Returns the client certificate, if the peer presented one.

@@ -167,7 +167,7 @@ impl Gate {
         holder.annotate(&mut fields);
         notes.action.iter().for_each(|(kind, name)| fields.detail(kind, name));
         notes.annotate(&mut fields);
-        if let Ok(caller) = self.caches.records.caller_in(&holder.name, peer.token_instance()) {
+        if let Ok(caller) = peer.access(&holder.name, &self.caches.records) {
             if fields.first_key().is_some() || !notes.key.is_empty() || !notes.secret.1.is_empty() {
                 self.resolve_own(&mut fields, &peer, &caller, Permission::DescribeKey);
             }

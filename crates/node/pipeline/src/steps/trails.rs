@@ -69,8 +69,7 @@ impl Gate {
         named: Option<&str>,
     ) -> Option<Cached<InstanceRecord>> {
         let records = &self.caches.records;
-        let caller =
-            records.caller_in(&self.holder(peer, None)?.name, peer.token_instance()).ok()?;
+        let caller = peer.access(&self.holder(peer, None)?.name, records).ok()?;
         let id = match named.map(str::parse).transpose().ok()? {
             Some(InstanceRef::Id(id)) => id,
             Some(InstanceRef::Name(name)) => records.instance_named(&name).ok()??,
@@ -119,7 +118,7 @@ impl Gate {
     /// Chooses the trails for a call that is abandoned or shed while it waits for newer state. That
     /// wait tells the sender that its credential is valid.
     pub(super) fn place_waiting(&self, record: &PendingRecord, sender: &Authenticated) {
-        if let Ok(caller) = self.caches.records.caller_in(&sender.name, sender.instance()) {
+        if let Ok(caller) = sender.access(&self.caches.records) {
             let own = self.own_instances(&record.peer, &caller);
             record.set_waiting_trails(own.iter().copied().take(COPIES_MAX).collect());
         }
@@ -145,9 +144,8 @@ impl Gate {
                 .inspect(|holder| record.describe_unauthenticated(holder)),
             _ => self.holder(&record.peer, None),
         };
-        let caller = holder
-            .as_ref()
-            .and_then(|holder| records.caller_in(&holder.name, record.peer.token_instance()).ok());
+        let caller =
+            holder.as_ref().and_then(|holder| record.peer.access(&holder.name, records).ok());
         // An overloaded node resolves no names.
         let permission =
             (!matches!(error, CallError::Overloaded | CallError::Busy)).then_some(permission);

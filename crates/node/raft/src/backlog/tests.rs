@@ -225,7 +225,7 @@ async fn purge_continues_when_the_backlog_cannot_be_written() {
 #[test]
 fn only_commands_that_are_not_routine_are_changes() {
     let batch = |commands: Vec<Command>| {
-        let proposal = |command| Proposal { actor: None, token: None, command, guard: None };
+        let proposal = |command| Proposal::new(None, command);
         let commands = commands.into_iter().map(proposal).collect();
         let signed = SignedBatch {
             incarnation: Incarnation::FIRST,

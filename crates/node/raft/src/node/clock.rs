@@ -87,12 +87,7 @@ impl Shared {
             self.log_unconfirmed(&reason, now);
             return None;
         }
-        let proposal = Proposal {
-            actor: None,
-            token: None,
-            command: Command::Clock { unix_ms: now },
-            guard: None,
-        };
+        let proposal = Proposal::new(None, Command::Clock { unix_ms: now });
         let batch = Batch { not_after_ms: now + Batch::TTL_MS, commands: vec![proposal] };
         let signed = sign_batch(self.me, &*self.signer, &batch)?;
         Some(SignedBytes(signed.to_bytes().into()))

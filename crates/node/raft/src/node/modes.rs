@@ -51,7 +51,7 @@ impl Shared {
 
     /// Signs an internal command. Returns `None` if this node is sealed.
     pub(super) fn sign_internal(&self, command: Command) -> Option<Bytes> {
-        let proposal = Proposal { actor: None, token: None, command, guard: None };
+        let proposal = Proposal::new(None, command);
         let not_after_ms = Batch::expiry(self.clock.unix_ms(), self.replicated_ms());
         let batch = Batch { not_after_ms, commands: vec![proposal] };
         Some(sign_batch(self.me, &*self.signer, &batch)?.to_bytes().into())

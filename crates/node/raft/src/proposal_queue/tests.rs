@@ -61,7 +61,7 @@ impl Proposer for Arc<Leader> {
 }
 
 fn clock_command(unix_ms: u64) -> Proposal {
-    Proposal { actor: None, token: None, command: Command::Clock { unix_ms }, guard: None }
+    Proposal::new(None, Command::Clock { unix_ms })
 }
 
 fn queue(leader: &Arc<Leader>) -> (ProposalQueue, Arc<TestSigner>) {

@@ -137,10 +137,8 @@ fn signed_for(
     commands: Vec<Command>,
 ) -> Bytes {
     let actor = caller.map(|caller| caller.parse().unwrap());
-    let commands = commands
-        .into_iter()
-        .map(|command| Proposal { actor: actor.clone(), token: None, command, guard: None })
-        .collect();
+    let commands =
+        commands.into_iter().map(|command| Proposal::new(actor.clone(), command)).collect();
     let batch = Batch { not_after_ms: u64::MAX, commands }.to_bytes();
     let signature = sign_with(key, id(node), Purpose::Command, &batch);
     let (incarnation, epoch, signer) = (Incarnation::FIRST, epoch_of(key), id(node));

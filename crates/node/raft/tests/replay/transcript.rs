@@ -119,8 +119,12 @@ impl Transcript {
         let cluster = ClusterRecord::load(state, &()).unwrap().unwrap();
         if cluster.version < FROZEN {
             let raise = Command::RaiseVersion { to: FROZEN, expected: cluster.revision };
-            let raised =
-                Trial::of(state, &"admin".parse().unwrap(), &raise, now_ms(state).unwrap());
+            let raised = Trial::of(
+                state,
+                (&"admin".parse().unwrap(), &Default::default()),
+                &raise,
+                now_ms(state).unwrap(),
+            );
             self.line(format!("if raised from {} to {}:", cluster.version.0, FROZEN.0));
             self.tables(&raised.unwrap().expect("the raise is refused"));
         }

@@ -383,21 +383,40 @@ impl Show for Created {
 #[derive(Serialize)]
 struct Identity {
     caller: String,
+    #[serde(skip_serializing_if = "String::is_empty")]
+    display_name: String,
     credential_type: &'static str,
     credential_id: String,
     expires: Option<String>,
     source_address: String,
     grants: Vec<Grant>,
     policies: Vec<Holder>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    groups: Vec<Group>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    issuers_without_groups: Vec<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     context_instance: Option<String>,
     #[serde(flatten)]
     defaults: Defaults,
 }
 
+#[derive(Serialize)]
+struct Group {
+    name: String,
+    grants: Vec<Grant>,
+}
+
 impl Identity {
     fn of(response: v1::GetCallerIdentityResponse, context_instance: Option<String>) -> Self {
+        let group = |v1::CallerGroup { name, grants }| Group {
+            name,
+            grants: grants.iter().map(Grant::of).collect(),
+        };
         Self {
+            groups: response.groups.into_iter().map(group).collect(),
+            display_name: response.display_name,
+            issuers_without_groups: response.issuers_without_groups,
             caller: response.caller,
             credential_type: v1::CredentialType::name(response.credential_type),
             credential_id: response.credential_id,
@@ -414,12 +433,22 @@ impl Identity {
 impl Show for Identity {
     fn table(&self, out: &mut dyn Write) -> io::Result<()> {
         writeln!(out, "caller       {}", self.caller)?;
+        if !self.display_name.is_empty() {
+            writeln!(out, "name         {}", self.display_name)?;
+        }
         writeln!(out, "credential   {} {}", self.credential_type, self.credential_id)?;
         self.expires.iter().try_for_each(|expires| writeln!(out, "expires      {expires}"))?;
         writeln!(out, "address      {}", self.source_address)?;
-        self.grants
-            .iter()
-            .try_for_each(|grant| writeln!(out, "role         {}", grant.describe()))?;
+        self.groups.iter().try_for_each(|group| writeln!(out, "group        {}", group.name))?;
+        for issuer in &self.issuers_without_groups {
+            let text = "this credential does not list them, so all of their Denies apply";
+            writeln!(out, "groups       of {issuer} are unknown: {text}")?;
+        }
+        for grant in &self.grants {
+            let groups = self.groups.iter().filter(|group| group.grants.contains(grant));
+            let from: String = groups.map(|group| format!(", from {}", group.name)).collect();
+            writeln!(out, "role         {}{from}", grant.describe())?;
+        }
         self.policies
             .iter()
             .try_for_each(|policy| writeln!(out, "policy       {}", policy.describe()))?;

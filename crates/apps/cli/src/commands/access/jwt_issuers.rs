@@ -3,10 +3,10 @@
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
-use anyhow::Context as _;
+use anyhow::{Context as _, ensure};
 use serde::Serialize;
 use twinkeep_client::{Client, v1};
-use twinkeep_console::formats::jwt_rules::{Rule, parse_rules};
+use twinkeep_console::formats::jwt_rules::{Rule, parse_rules, selects_claims};
 use twinkeep_core::policy::Glob;
 use twinkeep_files::input;
 
@@ -83,6 +83,16 @@ pub(crate) struct Put {
     /// redirect them. It gives no access.
     #[arg(long, value_name = "INSTANCE", value_parser = not_empty, conflicts_with = "rules_file")]
     default_instance: Option<String>,
+    /// The claim that lists a token's groups, such as `groups`. Roles and policies can then be
+    /// given to group:NAME:GROUP.
+    #[arg(long, value_name = "CLAIM", value_parser = not_empty)]
+    groups_claim: Option<String>,
+    /// The claim that names a person in audit records and the console, such as `email`.
+    #[arg(long, value_name = "CLAIM", value_parser = not_empty)]
+    display_claim: Option<String>,
+    /// Another claim that audit records show, such as `run_id`. Can be repeated.
+    #[arg(long = "audit-claim", value_name = "CLAIM")]
+    audit_claims: Vec<String>,
     /// Store only these rules and settings, and remove the issuer's others.
     #[arg(long)]
     replace: bool,
@@ -144,6 +154,9 @@ impl Put {
                 .transpose()?
                 .unwrap_or_default(),
             rules,
+            groups_claim: self.groups_claim.unwrap_or_default(),
+            display_claim: self.display_claim.unwrap_or_default(),
+            audit_claims: self.audit_claims,
         })
     }
 }
@@ -196,6 +209,7 @@ impl Command {
                 if adds_rule {
                     keep_stored_rules(client, &mut issuer).await?;
                 }
+                let has_claims = selects_claims(&issuer);
                 let response = client
                     .put_jwt_issuer(v1::PutJwtIssuerRequest {
                         issuer: Some(issuer),
@@ -203,6 +217,11 @@ impl Command {
                         ..Default::default()
                     })
                     .await?;
+                ensure!(
+                    !has_claims || response.issuer.as_ref().is_some_and(selects_claims),
+                    "the issuer was stored without its groups, display and audit claims; upgrade \
+                     the nodes, raise the cluster version, and run this command again"
+                );
                 show(format, outcome!(response, View::of(response.issuer.unwrap_or_default())))
             }
             Self::ListIssuers => {
@@ -236,18 +255,38 @@ struct View {
     audiences: Vec<String>,
     jwks: String,
     jwks_url: String,
+    #[serde(skip_serializing_if = "String::is_empty")]
+    groups_claim: String,
+    #[serde(skip_serializing_if = "String::is_empty")]
+    display_claim: String,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    audit_claims: Vec<String>,
     rules: Vec<Rule>,
 }
 
 impl View {
     fn of(issuer: v1::JwtIssuer) -> Self {
-        let v1::JwtIssuer { name, issuer, audiences, jwks, jwks_url, rules, .. } = issuer;
+        let v1::JwtIssuer {
+            name,
+            issuer,
+            audiences,
+            jwks,
+            jwks_url,
+            groups_claim,
+            display_claim,
+            audit_claims,
+            rules,
+            ..
+        } = issuer;
         Self {
             name,
             issuer,
             audiences,
             jwks,
             jwks_url,
+            groups_claim,
+            display_claim,
+            audit_claims,
             rules: rules.into_iter().map(Rule::of).collect(),
         }
     }
@@ -267,6 +306,15 @@ impl Show for View {
             ("keys", keys),
         ] {
             writeln!(out, "{label:12} {text}")?;
+        }
+        for (label, text) in [
+            ("groups claim", &self.groups_claim),
+            ("displays", &self.display_claim),
+            ("audits", &self.audit_claims.join(", ")),
+        ] {
+            if !text.is_empty() {
+                writeln!(out, "{label:12} {text}")?;
+            }
         }
         for rule in &self.rules {
             let (conditions, caller) = (rule.conditions(), &rule.caller);

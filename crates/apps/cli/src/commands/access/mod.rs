@@ -70,7 +70,7 @@ pub(crate) enum Access {
 /// The role to grant, its caller and its scope.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Change {
-    /// The caller's name.
+    /// The caller's name, or group:ISSUER:NAME.
     caller: String,
     /// ADMIN, OPERATOR, UNSEALER, KEY_ADMIN, KEY_USER or AUDITOR. Can be repeated.
     #[arg(long = "role", value_parser = v1::Role::parse, required = true)]

@@ -77,10 +77,13 @@ pub(crate) enum Command {
     ListAll(Target),
     /// Say whether a caller is allowed an action, and which role or statement decides.
     Explain {
-        /// The caller's name.
+        /// The caller's name, or group:ISSUER:NAME.
         caller: String,
         /// The action, such as Decrypt or GetSecretValue.
         action: String,
+        /// A group that the caller's JWT lists, as group:ISSUER:NAME. Can be repeated.
+        #[arg(long = "group", value_name = "GROUP")]
+        groups: Vec<String>,
         /// The key, by id or alias.
         #[arg(long, value_parser = not_empty)]
         #[arg(conflicts_with_all = ["secret_name", "instance", "cluster_wide"])]
@@ -281,6 +284,7 @@ impl Command {
             Self::Explain {
                 caller,
                 action,
+                groups,
                 key,
                 secret_name,
                 login_role,
@@ -292,6 +296,7 @@ impl Command {
                 let request = v1::ExplainAccessRequest {
                     caller,
                     action,
+                    groups,
                     instance_id: scope.instance().to_owned(),
                     key_id: key.unwrap_or_default(),
                     secret_name: secret_name.unwrap_or_default(),

@@ -15,7 +15,7 @@ use crate::ui::output::show;
 /// The roles to revoke, their caller and their scope.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Revoke {
-    /// The caller's name.
+    /// The caller's name, or group:ISSUER:NAME.
     caller: String,
     /// ADMIN, OPERATOR, UNSEALER, KEY_ADMIN, KEY_USER or AUDITOR. Can be repeated.
     #[arg(long = "role", value_parser = v1::Role::parse, required_unless_present = "all")]

@@ -1,7 +1,7 @@
 //! One caller: its roles, policies, credentials and recent calls.
 
 use twinkeep_core::access::Permission as P;
-use twinkeep_core::name::CallerName;
+use twinkeep_core::name::Grantee;
 
 use super::{access_points, credentials, policies, roles};
 use crate::pages::audit;
@@ -16,29 +16,27 @@ pub(crate) fn href(name: &str) -> String {
 
 /// Links to a caller's page. Audit records also name principals that are not callers.
 pub(crate) fn link(name: &str) -> Cell {
-    name.parse::<CallerName>().map_or_else(|_| name.into(), |_| Cell::name(name, "", &href(name)))
+    name.parse::<Grantee>().map_or_else(|_| name.into(), |_| Cell::name(name, "", &href(name)))
 }
 
 pub(crate) async fn show(r: &Request<'_>) -> Result<Reply> {
     let name = r.query.text("caller");
-    name.parse::<CallerName>().map_err(|error| Problem::field("", error.to_string()))?;
+    let grantee = name.parse::<Grantee>().map_err(|error| Problem::field("", error.to_string()))?;
     let directory = Directory::load(r).await?;
     let scope = policies::listed_scope(r, &directory);
     let policies_title = match scope.as_str() {
         "" => t!("access-policies").to_owned(),
         id => t!("access-policies-in", instance = directory.name(id)),
     };
-    let (roles, policies, issued, access_keys, client_keys, calls) = tokio::join!(
+    let (roles, policies) = tokio::join!(
         Box::pin(roles::bindings(r, &directory)),
         Box::pin(policies::find(r, &directory, scope)),
-        Box::pin(credentials::issued(r)),
-        Box::pin(credentials::access_keys(r)),
-        Box::pin(access_points::client_keys_of(r, &name)),
-        Box::pin(audit::recent(r, &directory, &name)),
     );
     let action =
         |label, path, permission, on| r.action(label, url(path, &[("for", &name)]), permission, on);
-    let mut page = Page::new(&name, t!("access-caller-summary"));
+    let is_group = grantee.0.is_group();
+    let summary = if is_group { t!("access-group-summary") } else { t!("access-caller-summary") };
+    let mut page = Page::new(&name, summary);
     page.parent = Some(Action::link(t!("access"), "access"));
     page.actions =
         vec![action(t!("access-check-access"), "access/check", P::ExplainAccess, On::Any)];
@@ -55,6 +53,17 @@ pub(crate) async fn show(r: &Request<'_>) -> Result<Reply> {
             P::PutPolicy,
             On::Any,
         )]),
+    ];
+    if is_group {
+        return Ok(page.into());
+    }
+    let (issued, access_keys, client_keys, calls) = tokio::join!(
+        Box::pin(credentials::issued(r)),
+        Box::pin(credentials::access_keys(r)),
+        Box::pin(access_points::client_keys_of(r, &name)),
+        Box::pin(audit::recent(r, &directory, &name)),
+    );
+    page.cards.extend([
         Card::loaded(t!("access-credentials"), issued).with([action(
             t!("access-create-credential"),
             "access/create-credential",
@@ -62,7 +71,7 @@ pub(crate) async fn show(r: &Request<'_>) -> Result<Reply> {
             On::Cluster,
         )]),
         Card::loaded(t!("access-accesskeys"), access_keys),
-    ];
+    ]);
     page.cards
         .extend(client_keys.transpose().map(|found| Card::loaded(t!("access-client-keys"), found)));
     let all = url("audit", &[("caller", &name), ("range", "24")]);

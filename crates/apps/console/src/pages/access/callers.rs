@@ -27,7 +27,9 @@ pub(crate) async fn find(r: &Request<'_>) -> Result<Vec<Block>> {
         let request =
             v1::ListRoleBindingsRequest { page_size: PAGE_SIZE, page_token, ..Default::default() };
         let page = r.client.list_role_bindings(request).await?;
-        found.extend(page.bindings.into_iter().filter(|one| one.caller.contains(&text)));
+        found.extend(
+            page.bindings.into_iter().filter(|one| one.caller.to_lowercase().contains(&text)),
+        );
         page_token = page.next_page_token;
         if page_token.is_empty() || found.len() >= PAGE_SIZE as usize {
             break;

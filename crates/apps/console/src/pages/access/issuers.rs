@@ -4,7 +4,7 @@ use ring::digest::{SHA256, digest};
 use twinkeep_client::v1;
 use twinkeep_core::access::Permission as P;
 
-use crate::formats::jwt_rules::{Rule, parse_rules};
+use crate::formats::jwt_rules::{Rule, parse_rules, selects_claims};
 use crate::problem::{Problem, Result};
 use crate::request::{On, Reply, Request, revoked};
 use crate::view::{Action, Block, Card, Cell, Field, Form, Kind, row, url};
@@ -68,7 +68,7 @@ pub(crate) async fn list(r: &Request<'_>) -> Result<Reply> {
     Ok(super::page(r, LIST, Some(add), vec![Card::loaded("", table)]))
 }
 
-fn fields(old: &v1::JwtIssuer) -> [Field; 7] {
+fn fields(old: &v1::JwtIssuer) -> [Field; 10] {
     let sources =
         [("fetched", t!("operations-keys-fetched")), ("stored", t!("operations-keys-stored"))];
     [
@@ -95,6 +95,15 @@ fn fields(old: &v1::JwtIssuer) -> [Field; 7] {
             .value(&old.jwks)
             .required()
             .when("keys", "stored"),
+        Field::text("groups_claim", t!("operations-groups-claim"))
+            .hint(t!("operations-groups-claim-hint"))
+            .value(&old.groups_claim),
+        Field::text("display_claim", t!("operations-display-claim"))
+            .hint(t!("operations-display-claim-hint"))
+            .value(&old.display_claim),
+        Field::new(Kind::Area, "audit_claims", t!("operations-audit-claims"))
+            .hint(t!("operations-audit-claims-hint"))
+            .value(old.audit_claims.join("\n")),
         Field::new(Kind::Area, "rules", t!("operations-rules"))
             .hint(t!(
                 "operations-rules-hint",
@@ -114,11 +123,17 @@ fn fingerprint(issuer: &v1::JwtIssuer) -> String {
 }
 
 fn submitted(r: &Request<'_>, name: String) -> Result<v1::JwtIssuer> {
-    let audiences = r.form.raw("audiences").lines().map(str::trim).filter(|line| !line.is_empty());
+    let lines = |field: &str| -> Vec<String> {
+        let lines = r.form.raw(field).lines().map(str::trim);
+        lines.filter(|line| !line.is_empty()).map(str::to_owned).collect()
+    };
     let mut issuer = v1::JwtIssuer {
         name,
         issuer: r.form.text("iss"),
-        audiences: audiences.map(str::to_owned).collect(),
+        audiences: lines("audiences"),
+        display_claim: r.form.text("display_claim"),
+        audit_claims: lines("audit_claims"),
+        groups_claim: r.form.text("groups_claim"),
         rules: parse_rules(&r.form.text("rules"))
             .map_err(|error| Problem::field("rules", error))?,
         ..Default::default()
@@ -168,12 +183,16 @@ pub(crate) async fn put(r: &Request<'_>) -> Result<Reply> {
         }
         let issuer = submitted(r, name)?;
         require_defaults(&issuer, old.as_ref())?;
+        let has_claims = selects_claims(&issuer);
         let request = v1::PutJwtIssuerRequest {
             issuer: Some(issuer),
             replace: !is_new,
             ..Default::default()
         };
         let saved = r.client.put_jwt_issuer(request).await?;
+        if has_claims && !saved.issuer.as_ref().is_some_and(selects_claims) {
+            return Err(Problem::field("groups_claim", t!("operations-groups-claim-ignored")));
+        }
         revoked(LIST, t!("operations-issuer-saved"), saved.effective_everywhere, &saved.pending_in)
     };
     form.run(r, action).await

@@ -67,7 +67,7 @@ pub(super) async fn me(r: &Request<'_>) -> Result<Reply> {
         &[t!("access-policy"), t!("access-scope")],
         me.policies.iter().map(|one| row![&one.name, directory.scope(&one.instance_id)]),
     );
-    let cards = vec![
+    let mut cards = vec![
         Card::new(t!("access-identity"), [facts]),
         Card::new(
             t!("access-your-roles"),
@@ -80,7 +80,31 @@ pub(super) async fn me(r: &Request<'_>) -> Result<Reply> {
         )
         .half(),
     ];
+    if !me.groups.is_empty() || !me.issuers_without_groups.is_empty() {
+        cards.push(own_groups(me, &directory));
+    }
     Ok(page(r, "access/me", None, cards))
+}
+
+fn own_groups(me: &v1::GetCallerIdentityResponse, directory: &Directory) -> Card {
+    let role = |grant: &v1::Grant| {
+        format!("{} · {}", roles::name(grant.role()), roles::scope(directory, grant))
+    };
+    let line = |group: &v1::CallerGroup| {
+        let policies = me.policies.iter().filter(|one| one.caller == group.name);
+        row![
+            &group.name,
+            Cell::Chips(group.grants.iter().map(role).collect()),
+            Cell::Chips(policies.map(|one| one.name.clone()).collect()),
+        ]
+    };
+    let headings = [t!("access-group"), t!("access-roles"), t!("access-policies")];
+    let unknown = me.issuers_without_groups.iter().map(|issuer| {
+        Block::note(Tone::Warn, t!("access-groups-unknown", issuer = issuer.as_str()))
+    });
+    let table =
+        (!me.groups.is_empty()).then(|| Block::table(&headings, me.groups.iter().map(line)));
+    Card::new(t!("access-your-groups"), Vec::from_iter(unknown.chain(table)))
 }
 
 pub(super) async fn check(r: &Request<'_>) -> Result<Reply> {
@@ -94,6 +118,7 @@ pub(super) async fn check(r: &Request<'_>) -> Result<Reply> {
     )
     .with([
         caller_field().value(r.query.text("for")),
+        Field::new(Kind::Area, "groups", t!("access-groups")).hint(t!("access-check-groups-hint")),
         Field::select("operation", t!("access-action"), actions.iter().map(Choice::same))
             .value("Decrypt"),
         Field::text("key_id", t!("key")).hint(t!("access-check-key-hint")),
@@ -104,7 +129,9 @@ pub(super) async fn check(r: &Request<'_>) -> Result<Reply> {
             .hint(t!("access-check-context-hint")),
     ]);
     let action = async {
+        let groups = r.form.raw("groups").lines().map(str::trim).filter(|line| !line.is_empty());
         let request = v1::ExplainAccessRequest {
+            groups: groups.map(str::to_owned).collect(),
             caller: r.form.text("caller"),
             action: r.form.text("operation"),
             key_id: r.form.text("key_id"),

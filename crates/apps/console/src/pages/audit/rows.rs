@@ -17,6 +17,7 @@ use crate::view::{Action, Block, Cell, Tone, pretty, row, shortened, time, url};
 
 /// The row's JSON has all of them.
 const RESOURCES_MAX: usize = 2;
+const DISPLAY_NAME: &str = "display-name/";
 
 type Aliases = BTreeMap<KeyId, String>;
 
@@ -92,9 +93,14 @@ fn line(
         "" => Cell::from(""),
         id => Cell::name(directory.name(id), "", &url("instances/view", &[("instance", id)])),
     };
+    // The caller's name stays visible, because a person may be able to choose the other.
+    let caller = match record.resources.iter().find_map(|one| one.strip_prefix(DISPLAY_NAME)) {
+        Some(name) => Cell::name(name, &record.caller, &caller::href(&record.caller)),
+        None => caller::link(&record.caller),
+    };
     row![
         time(record.time_unix_ns / 1_000_000),
-        caller::link(&record.caller),
+        caller,
         Cell::Details(title, texts.join("\n")),
         Cell::badge(tone, &record.outcome),
         instance,

@@ -97,6 +97,8 @@ compared! {
         audiences: texts,
         rules: issuer_rules,
         ca_pem: access "CAs",
+        groups_claim: access "groups claim",
+        display_claim | audit_claims: other "recorded claims",
         added_keys: ignored,
     }
     LoginRole {

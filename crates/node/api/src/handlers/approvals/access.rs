@@ -5,7 +5,8 @@ use std::collections::BTreeSet;
 use twinkeep_core::access::{Permission, Scope};
 use twinkeep_core::access_key::AccessKeyChange;
 use twinkeep_core::access_point::AccessPointEdit;
-use twinkeep_core::credential::CredentialChange;
+use twinkeep_core::credential::{CredentialChange, JwtIssuer, JwtIssuers};
+use twinkeep_core::groups::{groups_with_denies, prefix_of};
 use twinkeep_core::id::InstanceId;
 use twinkeep_core::lifecycle::{LifecycleChange, LifecycleEdit};
 use twinkeep_core::login::{LoginChange, LoginRole, Method, RoleKey};
@@ -24,6 +25,7 @@ use twinkeep_state::command::Command;
 
 /// Most callers or login roles that one preview examines.
 const SCANNED_MAX: usize = 2048;
+const NOT_SHOWN: &str = "has access in instances that are not shown";
 
 type Lines = Vec<String>;
 
@@ -58,15 +60,21 @@ pub(super) fn added(proposed: &Proposed<'_>, after: &dyn Read) -> Result<Option<
         }
         Command::Credential(change) => {
             let CredentialChange::SetIssuer(name, issuer, _) = &**change else { return Ok(None) };
-            // A deletion waits only for this reason.
+            let lifted = lifted_group_denies(before, name, issuer.as_ref())?;
+            // A deletion waits only for these reasons.
             let Some(issuer) = issuer else {
                 let line = "the issuer's JWTs may get the callers of another with the same `iss`";
-                return Ok(Some(vec![line.to_owned()]));
+                return Ok(Some(lifted.into_iter().chain([line.to_owned()]).collect()));
             };
             let callers = issuer.rules.iter().map(|rule| &rule.caller);
             let mut lines: Lines =
                 callers.map(|caller| format!("the issuer's JWTs can act as {caller}")).collect();
             lines.extend(roles_of_issuer(proposed, name)?);
+            lines.extend(lifted);
+            if let Some(claim) = &issuer.groups_claim {
+                lines.push(format!("its JWTs get the access of the groups in their claim {claim}"));
+                lines.extend(groups_of_issuer(proposed, name)?);
+            }
             lines
         }
         Command::AccessPoint(change) => match &change.edit {
@@ -145,6 +153,31 @@ fn acting_as(proposed: &Proposed<'_>, who: &str, caller: &CallerName) -> Result<
     Ok(lines)
 }
 
+/// Says so if a change of an issuer can free a caller from a Deny of one of its groups.
+fn lifted_group_denies(
+    state: &dyn Read,
+    name: &IssuerName,
+    new: Option<&JwtIssuer>,
+) -> Result<Option<String>, Fault> {
+    let old = JwtIssuers::load(state, &())?.and_then(|mut all| all.issuers.remove(name));
+    let keeps = |((old, _), new): ((JwtIssuer, _), &JwtIssuer)| {
+        old.groups_claim == new.groups_claim && new.rules.starts_with(&old.rules)
+    };
+    let lifts = !old.zip(new).is_some_and(keeps) && !groups_with_denies(state, name)?.is_empty();
+    Ok(lifts.then(|| "callers may escape the Denies of the issuer's groups".to_owned()))
+}
+
+fn groups_of_issuer(proposed: &Proposed<'_>, issuer: &IssuerName) -> Result<Lines, Fault> {
+    let groups = Binding::list(proposed.state, &prefix_of(issuer), &[], SCANNED_MAX)?;
+    let mut lines = Vec::from_iter(incomplete(groups.len(), "groups"));
+    // The name of a group that only another tenant uses stays hidden.
+    for group in groups {
+        let held = held(proposed, proposed.state, &group.caller)?;
+        lines.extend(held.into_iter().filter(|line| !line.ends_with(NOT_SHOWN)));
+    }
+    Ok(lines)
+}
+
 fn roles_of_issuer(proposed: &Proposed<'_>, issuer: &IssuerName) -> Result<Lines, Fault> {
     let roles = LoginRole::list(proposed.state, LoginRole::PREFIX, &[], SCANNED_MAX)?;
     let mut lines = Vec::from_iter(incomplete(roles.len(), "login roles"));
@@ -202,7 +235,7 @@ pub(super) fn held(
     let mut lines: Lines = shown.into_iter().map(|(_, line)| line).collect();
     if is_visible(proposed, InstanceId::CLUSTER) {
         if !hidden.is_empty() {
-            lines.push(format!("{caller} has access in instances that are not shown"));
+            lines.push(format!("{caller} {NOT_SHOWN}"));
         }
         if attached.defaults.pinned {
             let ids = attached.defaults.instances.iter();

@@ -136,12 +136,7 @@ impl Cluster for Source {
             )
         };
         if is_news() == Some(true) {
-            let proposal = Proposal {
-                actor: None,
-                token: None,
-                command: AuditChange::Drained(id, self.me).into(),
-                guard: None,
-            };
+            let proposal = Proposal::new(None, AuditChange::Drained(id, self.me).into());
             if let Err(error) = self.control.propose(proposal, deadline::after(PROPOSAL_MAX)).await
             {
                 tracing::debug!(%error, "cannot report that an audit destination is drained");

@@ -83,6 +83,16 @@ fn issuer(call: &AdmittedCall, wire: &v1::JwtIssuer) -> Result<JwtIssuer, CallEr
     }
     // An issuer without rules serves only login roles.
     check("issuer.rules", wire.rules.len(), 64, "give fewer")?;
+    if !wire.groups_claim.is_empty()
+        && wire.rules.iter().any(|it| it.default_instance_id.is_empty())
+    {
+        let hint = "groups give no default instance, so the first tenant to grant a person \
+                    something would get their unqualified names; give each rule one \
+                    (--default-instance)";
+        return Err(Invalid::Missing { field: "issuer.rules.default_instance_id", hint }.into());
+    }
+    check("issuer.audit_claims", wire.audit_claims.len(), 8, "give fewer")?;
+    let optional = |field, claim: &str| (!claim.is_empty()).then(|| text(field, claim)).transpose();
     let issuer = text("issuer.issuer", &wire.issuer)?;
     let keys = match (decode_str(&wire.jwks).trim(), wire.jwks_url.as_str()) {
         ("", "") => {
@@ -123,6 +133,13 @@ fn issuer(call: &AdmittedCall, wire: &v1::JwtIssuer) -> Result<JwtIssuer, CallEr
         ca_pem,
         rules: wire.rules.iter().map(|wire| rule(call, wire)).collect::<Result<_, _>>()?,
         added_keys: Vec::new(),
+        groups_claim: optional("issuer.groups_claim", &wire.groups_claim)?,
+        display_claim: optional("issuer.display_claim", &wire.display_claim)?,
+        audit_claims: wire
+            .audit_claims
+            .iter()
+            .map(|claim| text("issuer.audit_claims", claim))
+            .collect::<Result<_, _>>()?,
     })
 }
 
@@ -170,6 +187,9 @@ pub(in crate::handlers) fn shown(name: &IssuerName, issuer: &JwtIssuer) -> v1::J
         jwks: if let KeySource::Static(json) = &issuer.keys { json.clone() } else { String::new() },
         jwks_url: if let KeySource::Url(url) = &issuer.keys { url.clone() } else { String::new() },
         ca_certificate_pem: issuer.ca_pem.clone(),
+        groups_claim: issuer.groups_claim.clone().unwrap_or_default(),
+        display_claim: issuer.display_claim.clone().unwrap_or_default(),
+        audit_claims: issuer.audit_claims.clone(),
         rules: issuer
             .rules
             .iter()

@@ -155,10 +155,20 @@ impl Handle<op::GetCallerIdentity> for Credentials {
             Proof::AccessKey(id) => (CredentialType::AccessKey, id.to_string()),
             Proof::ClientKey(key) => (CredentialType::ClientKey, key.record.id.to_string()),
         };
-        let policies = binding.attached.policies.iter().map(|attached| PolicyLocation {
-            scope: attached.scope,
-            target: Target::Caller(binding.caller.clone(), attached.name.clone()),
+        let membership = call.access().membership().cloned().unwrap_or_default();
+        // The Denies of other groups may apply too, but their names are not the caller's business.
+        let policies = binding.attached.policies.iter().filter_map(|attached| {
+            let holder = attached.group.as_ref().unwrap_or(&binding.caller);
+            let target = Target::Caller(holder.clone(), attached.name.clone());
+            let is_own = attached.group.is_none() || membership.groups.contains(holder);
+            is_own.then_some(PolicyLocation { scope: attached.scope, target })
         });
+        let mut groups = Vec::new();
+        for name in &membership.groups {
+            let grants = call.records().caller(name)?.binding.grants.clone();
+            let grants = grants.iter().map(convert::grant).collect();
+            groups.push(v1::CallerGroup { name: name.to_string(), grants });
+        }
         let by_rule = call.rule_default();
         let sealed = self.ports.cluster.status().sealed;
         let unseals =
@@ -172,6 +182,11 @@ impl Handle<op::GetCallerIdentity> for Credentials {
             shares_given: seal.shares_given,
             shares_needed: seal.shares_needed,
             caller: call.caller().to_string(),
+            display_name: match proof {
+                Proof::Jwt(verified, _) => verified.claims.labels.display_name.clone(),
+                _ => None,
+            }
+            .unwrap_or_default(),
             credential_type: credential_type.into(),
             login_token: match proof {
                 Proof::ShortLived(token) => Some(super::logins::shown_token(token)),
@@ -181,6 +196,8 @@ impl Handle<op::GetCallerIdentity> for Credentials {
             expires_unix_ms: expires_ms.unwrap_or(0),
             grants: binding.grants.iter().map(convert::grant).collect(),
             policies: policies.map(|place| shown_target(&place)).collect(),
+            groups,
+            issuers_without_groups: membership.unknown.iter().map(ToString::to_string).collect(),
             policy_permissions: call.policy_permissions().map(ToString::to_string).collect(),
             default_instance_ids: by_rule
                 .map_or_else(|| convert::default_instances(binding), |id| vec![id.to_string()]),

@@ -6,7 +6,7 @@ use twinkeep_core::access::{Permission, Resource, Scope};
 use twinkeep_core::id::InstanceId;
 use twinkeep_core::login::RoleKey;
 use twinkeep_core::mount::Mounts;
-use twinkeep_core::name::CallerName;
+use twinkeep_core::name::Grantee;
 use twinkeep_core::policy::{Class, Request, Subject};
 use twinkeep_core::record::{Binding, KeyRecord, Record as _};
 use twinkeep_core::secret::SecretName;
@@ -20,7 +20,7 @@ use twinkeep_pipeline::{AdmittedCall, Handle, operation as op};
 use twinkeep_proto::v1;
 
 use super::question::{self, Sources};
-use super::{Policies, scope, vault_paths};
+use super::{Policies, groups, scope, vault_paths};
 
 fn action(text: &str) -> Result<Permission, &'static str> {
     let name = text.strip_prefix("kms:").unwrap_or(text).replace('_', "");
@@ -45,7 +45,7 @@ impl Handle<op::ExplainAccess> for Policies {
         call: &AdmittedCall,
         request: &v1::ExplainAccessRequest,
     ) -> Result<v1::ExplainAccessResponse, CallError> {
-        let name: CallerName = field::parse("caller", &request.caller)?;
+        let Grantee(name) = field::parse("caller", &request.caller)?;
         let permission = field::parse_with("action", &request.action, action)?;
         let context = field::context(ContextFields::PLAIN, &request.encryption_context, &[])?;
         let source: Option<IpAddr> = field::optional("source_address", &request.source_address)?;
@@ -135,9 +135,11 @@ impl Handle<op::ExplainAccess> for Policies {
         if destination.is_some() {
             asked.destination = destination;
         }
+        let membership = groups::assumed(call, &name, &request.groups).await?;
         let (view, sees_cluster) = (self.changes.control().view(), call.sees(Resource::Cluster));
-        let binding = call.records().caller(&name)?.binding.clone();
-        let caller = Caller::of(binding).with_credentials(subject, &*view)??;
+        let lacks_groups = !membership.unknown.is_empty();
+        let caller = call.records().caller(&name)?.with_groups(membership, call.records())?;
+        let caller = caller.with_credentials(subject, &*view)??;
         let mounts = vault_paths::mounts(call, subject)?;
         let redacted = match subject.instance() {
             Some(instance) if !sees_cluster => {
@@ -146,7 +148,11 @@ impl Handle<op::ExplainAccess> for Policies {
             _ => None,
         };
         let sources = Sources { caller: redacted.as_ref().unwrap_or(&caller), sees_cluster };
-        Ok(explain_any_api(&sources, &mounts, &asked))
+        let mut response = explain_any_api(&sources, &mounts, &asked);
+        if lacks_groups && !response.allowed && request.groups.is_empty() {
+            response.explanation += "; its groups may change that (--group)";
+        }
+        Ok(response)
     }
 }
 

@@ -3,7 +3,7 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use twinkeep_core::id::InstanceId;
-use twinkeep_core::name::{CallerName, PolicyName};
+use twinkeep_core::name::{Grantee, PolicyName};
 use twinkeep_core::policy::{PolicyLocation, Target};
 use twinkeep_core::record::{Binding, Record as _};
 use twinkeep_pipeline::error::{CallError, Invalid};
@@ -31,13 +31,13 @@ impl Handle<op::ListPolicies> for Policies {
         let places = if filter.key_id.is_empty() && filter.secret_name.is_empty() {
             let instance: Option<InstanceRef> =
                 field::optional("filter.instance_id", &filter.instance_id)?;
-            let (caller, name): (Option<CallerName>, Option<PolicyName>) = (
+            let (caller, name): (Option<Grantee>, Option<PolicyName>) = (
                 field::optional("filter.caller", &filter.caller)?,
                 field::optional("filter.name", &filter.name)?,
             );
             let only = Some(scope(call, instance)?).filter(|scope| *scope != InstanceId::CLUSTER);
             match (caller, name) {
-                (Some(caller), name) => {
+                (Some(Grantee(caller)), name) => {
                     let policies = Binding::load(&*view, &caller)?
                         .map(|binding| binding.attached.policies)
                         .unwrap_or_default();

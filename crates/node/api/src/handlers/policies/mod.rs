@@ -12,11 +12,11 @@ mod vault_warnings;
 
 use twinkeep_core::access::Permission;
 use twinkeep_core::id::{InstanceId, KeyId};
-use twinkeep_core::name::PolicyName;
+use twinkeep_core::name::{CallerName, PolicyName};
 use twinkeep_core::policy::{
     Effect, Policy, PolicyChange, PolicyLocation, ResourceKind, Subject, Target,
 };
-use twinkeep_core::record::{KeyRecord, Record as _, Token};
+use twinkeep_core::record::{Binding, KeyRecord, Record as _, Token};
 use twinkeep_core::secret::Secret;
 use twinkeep_pipeline::change::Changes;
 use twinkeep_pipeline::error::{CallError, Invalid};
@@ -30,7 +30,7 @@ use twinkeep_proto::v1;
 
 pub(super) use self::aws::PolicyKey;
 use super::convert::durability;
-use super::removal;
+use super::{groups, removal};
 
 /// Stands for removed statements that the caller may not read.
 const HIDDEN: &str = "stored statements, which only ListPolicies shows";
@@ -93,10 +93,14 @@ fn check_own_access(
     policy: Option<&Policy>,
 ) -> Result<(), CallError> {
     if let Target::Caller(caller, name) = &place.target
-        && caller == call.caller()
+        && (caller == call.caller()
+            || call.access().membership().is_some_and(|own| own.may_include(caller)))
     {
+        // Only the new policy can take the access away, so the one that it replaces may stay.
         let (mut after, source) = (call.binding().clone(), call.audit_record().source());
-        after.set_policy(place.scope, name, policy.cloned());
+        let mut target = Binding::empty(caller.clone());
+        target.set_policy(place.scope, name, policy.cloned());
+        after.add_group(&target.denies());
         if call.binding().can_manage_access(source) && !after.can_manage_access(source) {
             return Err(CallError::OwnLockout(
                 "the policy would deny you GrantRoles, PutPolicy, DeletePolicy or \
@@ -167,7 +171,10 @@ fn place(
                 hint: "give the caller's policy a name (--name)",
             })?;
             Ok(PolicyLocation {
-                target: Target::Caller(field::parse("target.caller", caller)?, name),
+                target: Target::Caller(
+                    field::parse_with("target.caller", caller, CallerName::parse_grantee)?,
+                    name,
+                ),
                 scope: scope(call, instance)?,
             })
         }
@@ -300,6 +307,9 @@ impl Policies {
     ) -> Result<(), CallError> {
         if let Some(problem) = vault_warnings::first_undone_deny(policy) {
             return Err(Invalid::Text { field: "document", problem }.into());
+        }
+        if let Target::Caller(grantee, _) = &place.target {
+            groups::check_issuer(call, "target.caller", grantee).await?;
         }
         if !matches!(place.target, Target::Caller(..)) || denied_keys(policy).next().is_none() {
             return Ok(());

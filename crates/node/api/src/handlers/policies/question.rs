@@ -3,7 +3,9 @@
 
 use twinkeep_core::access::{Permission, Scope};
 use twinkeep_core::id::InstanceId;
-use twinkeep_core::policy::{Decision, Holder, Matched, PolicyLocation, Request, Subject, Target};
+use twinkeep_core::policy::{
+    CallerPolicy, Decision, Holder, Matched, PolicyLocation, Request, Subject, Target,
+};
 use twinkeep_pipeline::parse::policy_document::render_statement;
 use twinkeep_pipeline::state::caller::Caller;
 use twinkeep_proto::v1;
@@ -58,27 +60,35 @@ impl Sources<'_> {
         if !decision.by_role {
             return decision.allowed_by.map(|matched| self.statement(asked, matched));
         }
-        let mut grants = self.caller.binding.grants.iter();
-        let grant =
-            grants.find(|grant| grant.allows(asked.permission, asked.subject.resource()))?;
+        let grants = self.caller.binding.grants.iter();
+        let grant = grants
+            .filter(|grant| grant.allows(asked.permission, asked.subject.resource()))
+            .min_by_key(|grant| self.caller.group_with(grant).is_some())?;
+        let group = self.caller.group_with(grant);
         let scope = match grant.scope {
             Scope::Cluster if !self.sees_cluster => {
-                return Some(described(format!("a cluster-wide role of {}", self.caller.name)));
+                let holder = group.unwrap_or(&self.caller.name);
+                return Some(described(format!("a cluster-wide role of {holder}")));
             }
             Scope::Cluster => "the whole cluster".to_owned(),
             Scope::Instance(id) => id.to_string(),
             Scope::Key(id) => id.to_string(),
         };
         let role = grant.role.as_str().to_uppercase().replace('-', "_");
+        let of_group = group.map(|group| format!(" of {group}")).unwrap_or_default();
         Some(v1::AccessSource {
             role: Some(convert::grant(grant)),
-            ..described(format!("the role {role} on {scope}"))
+            ..described(format!("the role {role}{of_group} on {scope}"))
         })
     }
 
     /// Describes a statement that matches a request.
     pub(super) fn statement(&self, asked: &Request<'_>, matched: Matched<'_>) -> v1::AccessSource {
-        let (name, Matched { holder, number, statement }) = (&self.caller.name, matched);
+        let Matched { holder, number, statement } = matched;
+        let name = match holder {
+            Holder::Caller(CallerPolicy { group: Some(group), .. }) => group,
+            _ => &self.caller.name,
+        };
         let (scope, target, policy) = match (holder, asked.subject) {
             (Holder::Caller(attached), _)
                 if attached.scope == InstanceId::CLUSTER && !self.sees_cluster =>

@@ -6,7 +6,7 @@ use prost::Message as _;
 use twinkeep_core::access::{Permission, Resource};
 use twinkeep_core::id::InstanceId;
 use twinkeep_core::mount::Mounts;
-use twinkeep_core::name::CallerName;
+use twinkeep_core::name::{CallerName, Grantee};
 use twinkeep_core::policy::{Class, Matched, Request, Subject};
 use twinkeep_core::record::{Binding, Record as _};
 use twinkeep_pipeline::error::{CallError, Invalid};
@@ -144,7 +144,7 @@ impl Handle<op::ListResourceAccess> for Policies {
             Ok(bindings.into_iter().map(row).collect())
         };
         let tokens = call.page_tokens(self.changes.custody(), instance);
-        let after = tokens.read(&request.page_token)?;
+        let after = tokens.read::<Grantee>(&request.page_token)?.map(Into::into);
         let candidates = page::scan(after, size, Some(&tokens), |_| 0, chunk).await?;
         self.evaluate(call, (instance, subject), &actions, candidates).await
     }

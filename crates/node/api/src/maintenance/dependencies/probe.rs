@@ -146,6 +146,9 @@ impl Target {
                     audiences: Vec::new(),
                     rules: Vec::new(),
                     added_keys: Vec::new(),
+                    groups_claim: None,
+                    display_claim: None,
+                    audit_claims: Vec::new(),
                 };
                 let result = in_time(fetch_keys(&guard, &issuer)).await;
                 let other = guard.last_dialed().filter(|last| last != server);

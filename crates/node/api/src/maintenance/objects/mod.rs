@@ -18,7 +18,7 @@ pub use self::factory::{ObjectFactory, Pending, WORK_MAX};
 /// Commits a change on behalf of the cluster, and waits until this node has applied it.
 pub async fn propose(ports: &Ports, change: impl Into<Command>) -> Result<Applied, CallError> {
     let deadline = deadline::after(DEADLINE_DEFAULT);
-    let proposal = Proposal { actor: None, token: None, command: change.into(), guard: None };
+    let proposal = Proposal::new(None, change.into());
     let committed = ports.control.propose(proposal, deadline).await?;
     ports.control.wait_applied(committed.reached.index, deadline).await?;
     match committed.outcome {

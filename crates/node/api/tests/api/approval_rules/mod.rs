@@ -5,6 +5,7 @@ mod aws_policies;
 mod every_rpc;
 mod exemptions;
 mod front_ends;
+mod groups;
 mod previews;
 mod requests;
 mod restrictions;

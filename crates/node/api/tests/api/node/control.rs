@@ -194,7 +194,7 @@ impl MemoryControl {
     }
 
     pub(crate) fn apply(&self, actor: Option<&str>, command: Command) -> Committed {
-        self.commit(Proposal { actor: actor.map(caller), token: None, command, guard: None })
+        self.commit(Proposal::new(actor.map(caller), command))
     }
 
     /// Writes rows directly, where commands would take too long.

@@ -79,7 +79,8 @@ impl Changes {
             // The request is kept only while there is a rule.
             let Some(request) = &gating.request else { return Ok(false) };
             let (view, now_ms) = (self.control().view(), self.clock.unix_ms());
-            may_redirect_callers(&*view, (call.caller(), request), command, now_ms)
+            let actor = (call.caller(), call.access().groups_with_access());
+            may_redirect_callers(&*view, actor, request, command, now_ms)
         };
         let is_wide = match call.operation.method.approval {
             ApprovalMode::Narrow => adds_rule || takes_root_namespace(command),
@@ -124,7 +125,7 @@ impl Changes {
         let parts = previewer(&Proposed {
             state: &*self.control().view(),
             command,
-            requester: call.caller(),
+            requester: (call.caller(), call.access().groups_with_access()),
             wall_ms: self.clock.unix_ms(),
             visible: (!is_wide || !tenants.is_empty()).then_some(visible),
             is_shared,

@@ -7,6 +7,7 @@
 use serde_json::Value;
 use twinkeep_core::approvals::FormerAdmin;
 use twinkeep_core::credential::{CredentialChange, JwtIssuer, JwtIssuers, KeySource};
+use twinkeep_core::groups::groups_with_denies;
 use twinkeep_core::login::{LoginChange, LoginRole, Method, RoleSettings};
 use twinkeep_core::name::IssuerName;
 use twinkeep_core::policy::{Condition, Effect, Policy, PolicyChange, Statement, Target, Test};
@@ -31,7 +32,10 @@ pub(super) fn is_harmless(
             CredentialChange::SetIssuer(name, Some(issuer), _) => {
                 only_removes_keys(state, name, issuer)?
             }
-            CredentialChange::SetIssuer(name, None, _) => !has_successor(state, name)?,
+            CredentialChange::SetIssuer(name, None, _) => {
+                // Its people's other credentials would escape the Denies of its groups.
+                !has_successor(state, name)? && groups_with_denies(state, name)?.is_empty()
+            }
             _ => false,
         },
         _ => false,
@@ -55,7 +59,11 @@ fn only_writes_value(
     if erased.is_empty() {
         return Ok(true);
     }
-    // An application may replace its own values. An admin may have migrated everyone's.
+    // An application may replace its own values. An admin may have migrated everyone's, and no
+    // record says who was an admin through a group.
+    if call.access().membership().is_some() {
+        return Ok(false);
+    }
     let admin_until_ms = FormerAdmin::until_ms(state, call.caller(), *instance)?;
     Ok(erased
         .iter()

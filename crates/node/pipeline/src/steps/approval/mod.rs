@@ -217,12 +217,8 @@ impl Changes {
         described: GatedCall,
     ) -> Result<Request, CallError> {
         let command = ApprovalChange::Request { series, call: described }.into();
-        let proposal = Proposal {
-            actor: Some(call.caller().clone()),
-            token: None,
-            command,
-            guard: Some(guard),
-        };
+        let proposal =
+            Proposal { guard: Some(guard), ..Proposal::new(Some(call.caller().clone()), command) };
         let (applied, reached) =
             self.submit(call, self.control().epoch()?, proposal).await?.applied()?;
         self.caught_up(call, reached).await?;

@@ -2,6 +2,7 @@
 
 use twinkeep_core::approvals::GatedCall;
 use twinkeep_core::clock::UnixMs;
+use twinkeep_core::groups::Membership;
 use twinkeep_core::id::InstanceId;
 use twinkeep_core::name::CallerName;
 use twinkeep_core::state::{Fault, Read};
@@ -22,8 +23,8 @@ pub struct Proposed<'a> {
     pub state: &'a dyn Read,
     /// The command.
     pub command: &'a Command,
-    /// Its caller.
-    pub requester: &'a CallerName,
+    /// Its caller, and that caller's groups.
+    pub requester: (&'a CallerName, &'a Membership),
     /// The node's time.
     pub wall_ms: UnixMs,
     /// The scopes in which callers' existing access may be shown; `None` for all.

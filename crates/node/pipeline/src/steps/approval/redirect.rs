@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use twinkeep_core::clock::UnixMs;
+use twinkeep_core::groups::Membership;
 use twinkeep_core::instance::InstanceChange;
 use twinkeep_core::login::{LoginChange, LoginRole, Method};
 use twinkeep_core::name::CallerName;
@@ -31,7 +32,8 @@ pub(super) fn takes_root_namespace(command: &Command) -> bool {
 /// logins resolve. Otherwise the instance's own admin could make the same change.
 pub(super) fn may_redirect_callers(
     state: &dyn Read,
-    (actor, request): (&CallerName, &[u8]),
+    actor: (&CallerName, &Membership),
+    request: &[u8],
     command: &Command,
     wall_ms: UnixMs,
 ) -> Result<bool, Fault> {

@@ -3,11 +3,12 @@
 use twinkeep_core::access::{Grant, Scope};
 use twinkeep_core::credential::{JwtIssuer, KeySource};
 use twinkeep_core::id::InstanceId;
-use twinkeep_core::name::{IssuerName, PolicyName};
-use twinkeep_core::policy::{Holder, Matched, PolicyLocation};
+use twinkeep_core::name::{CallerName, IssuerName, PolicyName};
+use twinkeep_core::policy::{CallerPolicy, Holder, Matched, PolicyLocation};
 use twinkeep_proto::v1;
 
-use super::{AuditFields, DENIED_BY, in_code};
+use super::{AuditFields, DENIED_BY, DENIED_GROUP, GROUP, in_code};
+use crate::state::audit_detail;
 
 impl AuditFields {
     pub(super) fn target(&mut self, target: &v1::PolicyTarget) {
@@ -39,9 +40,22 @@ impl AuditFields {
 
     /// Adds an issuer's settings. Each rule is its caller, followed by its claims and patterns.
     pub fn jwt_issuer(&mut self, issuer: &JwtIssuer) {
-        let JwtIssuer { issuer, audiences, keys, ca_pem, rules, added_keys: _ } = issuer;
+        let JwtIssuer {
+            issuer,
+            audiences,
+            keys,
+            ca_pem,
+            rules,
+            added_keys: _,
+            groups_claim,
+            display_claim,
+            audit_claims,
+        } = issuer;
         self.detail("iss", issuer);
         audiences.iter().for_each(|audience| self.detail("audience", audience));
+        groups_claim.iter().for_each(|claim| self.detail("groups-claim", claim));
+        display_claim.iter().for_each(|claim| self.detail("display-claim", claim));
+        audit_claims.iter().for_each(|claim| self.detail("audit-claim", claim));
         for rule in rules {
             self.detail("maps-to", &rule.caller);
             self.default_instances(rule.default_instance.as_slice());
@@ -84,6 +98,16 @@ impl AuditFields {
             Holder::Secret => "secret".to_owned(),
         };
         self.detail(DENIED_BY, format!("{policy}#{}", matched.number));
+        if let Holder::Caller(CallerPolicy { group: Some(group), .. }) = matched.holder {
+            self.detail(DENIED_GROUP, group);
+        }
+    }
+
+    /// Adds a group that has given the call its access, once.
+    pub(crate) fn group(&mut self, group: &CallerName) {
+        let mut named = Vec::new();
+        audit_detail::add(&mut named, GROUP, group);
+        self.add_missing(&named);
     }
 
     /// Adds a caller's default instances.

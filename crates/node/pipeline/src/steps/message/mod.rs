@@ -17,11 +17,10 @@ mod secrets;
 use std::ops::Deref;
 
 use bytes::Bytes;
-use twinkeep_audit::Text;
 use twinkeep_audit::call::{Context, Decision, Resource};
 use twinkeep_core::id::{InstanceId, KeyId, KeyVersionNumber, NodeId};
 use twinkeep_core::key::Algorithm;
-use twinkeep_core::name::{CallerName, InstanceName};
+use twinkeep_core::name::{Grantee, InstanceName};
 use twinkeep_envelope::ciphertext::Header;
 
 use crate::parse::reference::{AliasRef, KeyRef};
@@ -35,6 +34,8 @@ pub(super) const SECRET: &str = "secret";
 const INSTANCE_NAME: &str = "instance-name";
 /// The kind under which the statement that denied a call is recorded.
 const DENIED_BY: &str = "denied-by";
+const DENIED_GROUP: &str = "denied-group";
+const GROUP: &str = "group";
 
 /// A request as the gate sees it.
 pub trait RequestMessage: Send + Sync + 'static {
@@ -196,13 +197,19 @@ impl AuditFields {
     /// Returns the resources for the record in an instance's trail. Of a denied call, it shows
     /// nothing that was looked up in another instance.
     pub(super) fn shown_in(&self, instance: InstanceId, decision: Decision) -> Vec<Resource> {
+        let is_instance = |resource: &&Resource| matches!(resource, Resource::Instance { .. });
         let is_foreign = |resource: &Resource| match resource {
             Resource::Instance { id } => *id != instance,
             Resource::Key { id, .. } => {
                 self.resolved_keys.iter().any(|(owner, key)| key == id && *owner != instance)
             }
             Resource::Named { kind, .. } => {
-                kind.as_str() == DENIED_BY && self.instance != Some(instance)
+                match kind.as_str() {
+                    DENIED_BY | DENIED_GROUP => self.instance != Some(instance),
+                    // It does not say in which instance the group gave access.
+                    GROUP => self.resources.iter().filter(is_instance).count() > 1,
+                    _ => false,
+                }
             }
             Resource::Node { .. } => false,
         };
@@ -234,10 +241,7 @@ impl AuditFields {
     }
 
     fn caller(&mut self, name: &str) {
-        if let Ok(name) = CallerName::parse(name) {
-            let name = Text::new(name.as_str().to_owned());
-            self.resources.push(Resource::Named { kind: Text::new("caller"), name });
-        }
+        self.parsed::<Grantee>("caller", name);
     }
 
     fn algorithm(&mut self, number: i32) {
