@@ -2,8 +2,7 @@
 //! those files.
 //!
 //! Guarantee: the node exits before it serves a call and suggests `twinkeep heal`, which replaces
-//! it. A snapshot with a damaged manifest is ignored, and the node keeps running if its log still
-//! covers that snapshot.
+//! it. A damaged snapshot is skipped instead, and the node builds or fetches another.
 
 use std::time::Duration;
 
@@ -30,7 +29,8 @@ pub(super) fn run_scenario(runner: &mut Runner<'_>) -> anyhow::Result<()> {
     runner.release()?;
     runner.wait(Duration::MAX);
     runner.until_alone();
-    if part == Part::Manifest {
+    let is_snapshot = matches!(part, Part::Snapshot | Part::Manifest);
+    if is_snapshot {
         // The end of another fault may have just restarted the node.
         std::thread::sleep(START_MAX);
         if testbed::look(node)?.runs {
@@ -38,16 +38,12 @@ pub(super) fn run_scenario(runner: &mut Runner<'_>) -> anyhow::Result<()> {
         }
     }
     // Raft reads the snapshots, and every fatal Raft error also suggests the command.
-    let words = if part == Part::Manifest {
-        "`twinkeep heal`"
-    } else {
-        "damaged files: run `twinkeep heal`"
-    };
+    let words = if is_snapshot { "`twinkeep heal`" } else { "damaged files: run `twinkeep heal`" };
     runner.promise(
         "a node with flipped bits exits and logs the remedy",
         runner.until_exited(node, words),
     );
-    if part != Part::Manifest {
+    if !is_snapshot {
         runner.promise(
             "a node with flipped bits serves no call",
             runner.check_served_no_probe(node, damaged),

@@ -309,11 +309,12 @@ async fn settled_snapshots(data: &Path) -> Result<Vec<PathBuf>> {
     }
 }
 
-/// Flips a bit in each snapshot. A second call undoes that.
+/// Flips a bit in each snapshot.
 fn corrupt(snapshots: &[PathBuf]) -> Result<()> {
     for snapshot in snapshots {
-        // Not a table file, which the state shares by a hard link.
-        let file = snapshot.join("CURRENT");
+        // RocksDB's manifest. The state shares the table files by hard links, and a transfer skips
+        // a file such as `CURRENT`, which the peer's own snapshot may have.
+        let file = snapshot.join(fs::read_to_string(snapshot.join("CURRENT"))?.trim());
         let mut bytes = fs::read(&file)?;
         bytes[0] ^= 1;
         fs::write(&file, bytes)?;
@@ -342,15 +343,20 @@ async fn leader_with_a_corrupt_snapshot_exits_and_another_catches_the_peer_up() 
         ensure!(began.elapsed() < REFUSAL_MAX, "b2 stays behind: {error}");
         sleep(Duration::from_millis(100)).await;
     }
-    let printed = cluster.messages(leader);
-    let is_last_word = |line: &str| line.contains("is torn") && line.contains("`twinkeep heal`");
-    ensure!(printed.lines().any(is_last_word), "{} said: {printed}", leader.name);
+    let is_last_word = |line: &str| line.contains("is torn") && line.contains("start this node");
+    // The old leader prints its error last, and may be replaced before that.
+    while !cluster.messages(leader).lines().any(is_last_word) {
+        ensure!(began.elapsed() < REFUSAL_MAX, "{}", cluster.last_messages());
+        sleep(Duration::from_millis(100)).await;
+    }
     let stopped = Stopped::of(&cluster, &leader.name)?;
-    stopped.expect_refused(&stopped.data, "damaged files: run `twinkeep heal`")
+    stopped.expect_intact(&leader.name, &cluster.first_key()?, app.state_index()).await?;
+    ensure!(cluster.messages(leader).contains("skipping an invalid snapshot"));
+    Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn slow_large_node_finds_corruption_after_its_start_and_stays_down() -> Result<()> {
+async fn slow_large_node_finds_corruption_after_its_start_and_skips_that_snapshot() -> Result<()> {
     let cluster = Cluster::small_with(&["--snapshot-every", "200"]).await?.without_rate_limits()?;
     let (app, node) = (cluster.client("app")?, cluster.node("b1")?);
     // 50 MiB, of which a node verifies 32 before it starts.
@@ -364,12 +370,9 @@ async fn slow_large_node_finds_corruption_after_its_start_and_stays_down() -> Re
     corrupt(&snapshots)?;
 
     let marker = stopped.data.join("verify-before-start");
-    for _ in 0..2 {
-        stopped.expect_refused(&stopped.data, "run `twinkeep heal`")?;
-        ensure!(marker.exists(), "only a running node records corruption");
-    }
+    stopped.expect_refused(&stopped.data, "start this node again")?;
+    ensure!(marker.exists(), "only a running node records corruption");
 
-    corrupt(&snapshots)?;
     stopped.expect_intact(&node.name, &cluster.first_key()?, app.state_index()).await?;
     ensure!(!marker.exists(), "the next start would verify everything again");
     Ok(())

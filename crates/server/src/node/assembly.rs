@@ -135,13 +135,13 @@ pub(crate) async fn assemble(
     let owner = twinkeep_storage::Identity { cluster, node: id };
     // Opened first, because this removes partial snapshots left by a crash, which may have filled
     // the disk. This process holds the data folder's lock.
-    let snapshots = SnapshotStore::open(&data.path("snapshots"), cluster)
+    let mut snapshots = SnapshotStore::open(&data.path("snapshots"), cluster)
         .context("the snapshots cannot be opened")?;
     let log = host.open_log(&data.path("log"), owner).context("the log cannot be opened")?;
     let state = Arc::new(
         host.open_state(&data.path("state"), owner).context("the state cannot be opened")?,
     );
-    let unverified = Verification::begin(data, &state, snapshots.latest())?;
+    let unverified = Verification::begin(data, &state, &mut snapshots)?;
     check_placement(config, &state, id)?;
     let snapshots = Arc::new(snapshots);
     let roster = Roster::new(identity.genesis_node()?, pins(data)?);

@@ -17,6 +17,12 @@ pub(super) fn add_heal_hint(error: anyhow::Error) -> anyhow::Error {
     if !error.chain().any(is_damage) {
         return error;
     }
+    if matches!(error.downcast_ref(), Some(SnapshotError::Torn { .. })) {
+        return anyhow::anyhow!(
+            "{error:#}; start this node again: it replaces a damaged snapshot, and needs \
+             `twinkeep heal` only if it then does not start"
+        );
+    }
     anyhow::anyhow!(
         "{error:#}; this node cannot serve with damaged files: run `twinkeep heal` on this \
          machine to rebuild it from its peers"

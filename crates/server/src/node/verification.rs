@@ -9,8 +9,8 @@ use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
-use twinkeep_storage::StateDb;
 use twinkeep_storage::snapshot::{CHUNK_BYTES, Snapshot};
+use twinkeep_storage::{SnapshotStore, StateDb};
 
 use super::damage;
 use crate::identity::DataDir;
@@ -44,8 +44,24 @@ pub(crate) struct Verification {
 }
 
 impl Verification {
-    /// Verifies the first part, which is everything in a small cluster. Returns the rest.
+    /// Verifies the first part, which is everything in a small cluster. Returns the rest. A corrupt
+    /// snapshot is skipped, and the node replaces it like a missing one.
     pub(super) fn begin(
+        data: &DataDir,
+        state: &Arc<StateDb>,
+        snapshots: &mut SnapshotStore,
+    ) -> anyhow::Result<Option<Self>> {
+        loop {
+            match Self::begin_with(data, state, snapshots.latest()) {
+                Err(error) if snapshots.skip_torn() => {
+                    tracing::warn!(error = format!("{error:#}"), "skipping an invalid snapshot");
+                }
+                result => return result,
+            }
+        }
+    }
+
+    fn begin_with(
         data: &DataDir,
         state: &Arc<StateDb>,
         snapshot: Option<Arc<Snapshot>>,
@@ -112,8 +128,8 @@ impl Verification {
 mod tests {
     use twinkeep_core::id::{ClusterId, NodeId};
     use twinkeep_core::state::{Fault, Table, Write as _};
+    use twinkeep_storage::Identity;
     use twinkeep_storage::state::Applied;
-    use twinkeep_storage::{Identity, SnapshotStore};
 
     use super::*;
 
@@ -122,7 +138,8 @@ mod tests {
         let home = tempfile::tempdir().unwrap();
         let owner = Identity { cluster: ClusterId::from_bytes([1; 16]), node: NodeId::FIRST };
         let state = Arc::new(StateDb::open(&home.path().join("state"), owner).unwrap());
-        let snapshots = SnapshotStore::open(&home.path().join("snapshots"), owner.cluster).unwrap();
+        let folder = home.path().join("snapshots");
+        let mut snapshots = SnapshotStore::open(&folder, owner.cluster).unwrap();
         // Each snapshot adds a file for each table.
         for index in 1..=3_u64 {
             let mut transaction = state.begin();
@@ -134,7 +151,7 @@ mod tests {
         }
         assert!(snapshots.latest().unwrap().manifest().chunks() > STEPS_BEFORE_START as u64);
         let data = DataDir::open(&home.path().join("data")).unwrap();
-        assert!(Verification::begin(&data, &state, snapshots.latest()).unwrap().is_none());
+        assert!(Verification::begin(&data, &state, &mut snapshots).unwrap().is_none());
     }
 
     #[tokio::test]
@@ -150,22 +167,19 @@ mod tests {
         }
         state.commit(transaction, &Applied { index: 1, meta: Vec::new() }).unwrap();
         let folder = home.path().join("snapshots");
-        let snapshots = SnapshotStore::open(&folder, owner.cluster).unwrap();
+        let mut snapshots = SnapshotStore::open(&folder, owner.cluster).unwrap();
         snapshots.build(&state, owner, 1, |_| Ok::<_, Fault>(vec![0; 64])).unwrap();
         let data = DataDir::open(&home.path().join("data")).unwrap();
-        let begin = || Verification::begin(&data, &state, snapshots.latest());
+        let mut begin = || Verification::begin(&data, &state, &mut snapshots);
         begin().unwrap().expect("a rest").finish().await.unwrap();
 
         // This file comes after the table files.
         let folder = std::fs::read_dir(folder).unwrap().next().unwrap().unwrap().path();
-        let (file, aside) = (folder.join("CURRENT"), home.path().join("aside"));
-        std::fs::rename(&file, &aside).unwrap();
+        std::fs::remove_file(folder.join("CURRENT")).unwrap();
         let found = begin().unwrap().expect("a rest").finish().await.unwrap_err();
         let error = damage::add_heal_hint(remember(&data, found));
-        assert!(error.to_string().contains("twinkeep heal"), "{error}");
-        assert!(begin().is_err(), "the next start fails before the node serves");
-
-        std::fs::rename(aside, file).unwrap();
-        assert!(begin().unwrap().is_none() && begin().unwrap().is_some());
+        assert!(error.to_string().contains("start this node again"), "{error}");
+        assert!(begin().unwrap().is_none(), "the next start verifies everything");
+        assert!(snapshots.latest().is_none() && !data.path(SUSPECT_FILE).exists());
     }
 }

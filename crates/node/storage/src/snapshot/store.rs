@@ -98,6 +98,15 @@ impl SnapshotStore {
         self.kept.try_lock()?.iter().find_map(|kept| Some(kept.torn(*kept.torn_chunk.get()?)))
     }
 
+    /// Skips the snapshots in which a reader has found corruption, as [`Self::open`] skips a
+    /// truncated one. Returns whether there was any.
+    pub fn skip_torn(&mut self) -> bool {
+        let torn = self.kept.get_mut().extract_if(.., |kept| kept.torn_chunk.get().is_some());
+        let folders: Vec<_> = torn.map(|snapshot| snapshot.folder.clone()).collect();
+        self.damaged.get_mut().extend_from_slice(&folders);
+        !folders.is_empty()
+    }
+
     /// Discards the snapshots of which another program has deleted a file. An empty file, which a
     /// checkpoint's write-ahead log usually is, is created again instead.
     ///
