@@ -7,6 +7,7 @@ mod configure;
 mod grow;
 mod guide;
 mod main_guides;
+mod reconfigure;
 mod renewal;
 mod restore;
 mod resume;

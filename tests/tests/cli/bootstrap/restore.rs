@@ -423,6 +423,12 @@ fn slow_lost_region_is_back_with_four_commands() -> anyhow::Result<()> {
     let old_directory = REGION.replace("--out restored", "");
     shell.exits(&format!("{old_directory} {KEYS}"), 2, &["choose a new directory"])?;
 
+    shell.succeeds("sed s/^cai/dee/ prod.toml >other.toml")?;
+    let other_operators = format!("{} {KEYS}", REGION.replace("prod.toml", "other.toml"));
+    shell.exits(&other_operators, 1, &["differ from the recovery bundle's (ann, bob, cai)"])?;
+    shell.exits("ls -d Ann*/a1", 2, &[])?;
+    shell.succeeds(r#"sed -i "s|^backup = .*|backup = '$HOME/backup/new'|" prod.toml"#)?;
+
     // Ann is in charge. Her four commands are numbered.
     let ann = format!("{REGION} {KEYS} --share prod/shares/share-1.txt");
     shell.exits(&ann, 7, &["Waiting for shares", "1 of 2 shares"])?; // 1
@@ -430,10 +436,14 @@ fn slow_lost_region_is_back_with_four_commands() -> anyhow::Result<()> {
     shell.exits(REGION, 7, &["Waiting for approvals"])?; // 2
     approve(shell, "ann")?; // 3
     approve(shell, "cai")?;
-    shell.exits(REGION, 0, &["is ready", "restored and resumed", "revoke-certificate"])?; // 4
+    let phrases = ["is ready", "restored and resumed", "revoke-certificate", "new' --replace"];
+    shell.exits(REGION, 0, &phrases)?; // 4
 
     check_region(shell, 5)?;
-    shell.exits(&format!("{BOOTSTRAP} --out restored"), 0, &["is ready"]).map(drop)
+    let again = format!("{BOOTSTRAP} --out restored");
+    shell.exits(&again, 0, &["is ready"])?;
+    shell.succeeds("sed -i /^timing-profile/d prod.toml")?;
+    shell.exits(&again, 1, &["cannot change the settings"]).map(drop)
 }
 
 #[test]

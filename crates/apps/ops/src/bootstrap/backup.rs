@@ -1,10 +1,8 @@
 //! Applies the cluster file's `backup`, and has the steps that setup and a restore share with that.
 
-use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context as _, bail, ensure};
-use toml::Value;
 use twinkeep_cli_base::service::status::from_leader;
 use twinkeep_cli_base::ui::error::Usage;
 use twinkeep_cli_base::view::schedule::ScheduleView;
@@ -12,11 +10,12 @@ use twinkeep_client::{Client, v1};
 use twinkeep_core::defaults;
 use twinkeep_delivery::{Access, BucketUrl};
 
-use super::cluster_file::ClusterFile;
+use super::cluster_file::{ClusterFile, Node};
+use super::config_change::allow_list;
 use super::host::retry;
-use super::output_dir::{Files, OutputDir};
+use super::output_dir::OutputDir;
 use super::plan::{Facts, Goal, Start};
-use super::settings;
+use super::settings::{self, Settings};
 use crate::bucket::Credential;
 use crate::schedule::test_and_set;
 
@@ -51,21 +50,32 @@ pub(super) fn check(cluster: &ClusterFile, is_new: bool) -> anyhow::Result<Optio
     };
     let url = parse(location).map_err(anyhow::Error::msg).context("backup")?;
     // Adding a directory later takes a restart, and with it the share holders.
-    if let Some(BucketUrl::Directory(path)) = &url
-        && is_new
-        && cluster.hosts.reconfigure
-    {
-        for node in cluster.nodes.values().filter(|node| node.is_data()) {
+    if let Some(url) = url.as_ref().filter(|_| is_new) {
+        for node in cluster.nodes.values() {
             let settings = settings::parse(&cluster.node_config(node)?)?;
-            let listed = settings.get("outbound.directories").and_then(Value::as_array);
-            let mut listed = listed.into_iter().flatten().filter_map(Value::as_str);
-            ensure!(
-                listed.any(|directory| path.starts_with(Path::new(directory))),
-                "backup: add this directory to `outbound.directories` under [data-config]"
-            );
+            check_allowed(cluster, node, &settings, url).context("backup")?;
         }
     }
     Ok(url)
+}
+
+/// Refuses a directory that a data node with these settings may not write to.
+fn check_allowed(
+    cluster: &ClusterFile,
+    node: &Node,
+    settings: &Settings,
+    url: &BucketUrl,
+) -> anyhow::Result<()> {
+    if let BucketUrl::Directory(path) = url
+        && cluster.hosts.reconfigure
+        && node.is_data()
+    {
+        ensure!(
+            allow_list(settings).directories.iter().any(|directory| path.starts_with(directory)),
+            "add this directory to `outbound.directories` under [data-config]"
+        );
+    }
+    Ok(())
 }
 
 /// Refuses a bucket without a credential, and a directory with one.
@@ -94,7 +104,7 @@ pub(super) enum Action {
 /// an operator has changed in the meantime therefore stays, and only gets a given credential.
 pub(super) fn plan(
     goal: &Goal<'_>,
-    files: &Files,
+    Facts { files, nodes, .. }: &Facts<'_>,
     status: &v1::GetStatusResponse,
 ) -> anyhow::Result<Option<Action>> {
     let Some(location) = &goal.cluster.backup else { return Ok(None) };
@@ -127,6 +137,9 @@ pub(super) fn plan(
         Some(_) if is_set && !has_credential => Action::Await,
         Some(url) => {
             check_credential(&url, has_credential)?;
+            for node in nodes {
+                check_allowed(goal.cluster, node.host.node, &node.settings, &url)?;
+            }
             Action::Set(url)
         }
     }))
@@ -141,8 +154,7 @@ pub(super) async fn apply(
 ) -> anyhow::Result<()> {
     // The run may have taken long, and an operator may have set a schedule since.
     let status = from_leader(ops, false).await?;
-    let (Some(action), Some(location)) = (plan(goal, &facts.files, &status)?, &goal.cluster.backup)
-    else {
+    let (Some(action), Some(location)) = (plan(goal, facts, &status)?, &goal.cluster.backup) else {
         return Ok(());
     };
     match (action, goal.credential) {

@@ -61,25 +61,64 @@ validate() {
     identify "$config.new"
 }
 
-# $1: the configuration. It is replaced while the node is stopped, so a running node never has settings pending.
+# $1: restart or reload. $2: the configuration. $3: as for `record`.
+# The marker stays until the change is kept or undone, so that a later run can do either.
+begin_change() {
+    cp -p "$config" "$config.before"
+    printf %s "$2" >"$config.new"
+    printf %s "$3" >"$config.generated.next"
+    sync "$config.before" "$config.generated.next"
+    printf %s "$1" >"$config.restarting.new"
+    commit "$config.restarting"
+}
+
+# The configuration is replaced while the node is stopped, so a running node never has settings pending.
 restart_with() {
-    printf %s "$1" >"$config.new"
-    : >"$config.restarting"
+    begin_change restart "$@"
     sh -c "$stop"
     replace "$config"
-    finish_restart
+    sh -c "$start"
+}
+
+reload_with() {
+    begin_change reload "$@"
+    replace "$config"
+    sh -c "$reload"
+}
+
+is_reload() { [ "$(cat "$config.restarting")" = reload ]; }
+is_replaced() { [ -e "$config.generated.next" ] && [ "$(cat "$config.before")" != "$(cat "$config")" ]; }
+put_back() { if is_replaced; then cp -p "$config.before" "$config.new"; replace "$config"; fi; }
+record_next() { mv "$config.generated.next" "$config.generated"; sync "$(dirname "$config")"; }
+end_change() { rm -f "$config.restarting" "$config.generated.next" "$config.before"; }
+
+keep_change() {
+    record_next
+    end_change
+}
+
+undo_change() {
+    [ -e "$config.restarting" ] || return 0
+    if is_reload; then put_back; sh -c "$reload"; else sh -c "$stop"; put_back; sh -c "$start"; fi
+    end_change
+}
+
+# Keeps an interrupted change if the node runs, and undoes it otherwise. Returns the configuration that stays.
+settle_change() {
+    # A running node locks its data directory.
+    if flock -n "$data" true; then
+        sh -c "$stop"
+        put_back
+    else
+        if is_reload; then sh -c "$reload"; fi
+        if is_replaced; then record_next; fi
+    fi
+    result config <"$config"
 }
 
 finish_restart() {
     sh -c "$start"
-    rm "$config.restarting"
-}
-
-# $1: the configuration.
-reload_with() {
-    printf %s "$1" >"$config.new"
-    replace "$config"
-    sh -c "$reload"
+    end_change
 }
 
 # $1: the name of a systemd credential. $2: its file, which is never replaced.

@@ -25,9 +25,14 @@ pub(super) const CEREMONY_OPTIONS: [&str; 3] =
 /// Starts the first node, which then waits for `init`.
 pub(super) async fn start(host: Host<'_>, out: &OutputDir) -> anyhow::Result<()> {
     say!("{host}: initializing the cluster");
-    out.write(&out.path(OutputDir::INIT_OPTIONS), &host.cluster.init_options().join("\n"))?;
+    record_options(host.cluster, out)?;
     out.write(&out.path(OutputDir::INITIALIZING), "")?;
     host.run("start_first", &[]).await.map(drop)
+}
+
+/// Saves the settings that [`check_unchanged`] compares.
+pub(super) fn record_options(cluster: &ClusterFile, out: &OutputDir) -> anyhow::Result<()> {
+    out.write(&out.path(OutputDir::INIT_OPTIONS), &cluster.init_options().join("\n"))
 }
 
 /// Runs `init` unless that is done, and copies its output from the host to the workstation.

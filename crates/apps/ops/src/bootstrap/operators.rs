@@ -1,10 +1,11 @@
 //! Compares the cluster file's operators with the cluster's, which only a ceremony can change.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use anyhow::bail;
+use anyhow::{bail, ensure};
 use twinkeep_cli_base::ui::output::{shell_word, shown};
 use twinkeep_client::v1;
+use twinkeep_keyring::Bundle;
 
 use super::OPS;
 use super::cluster_file::ClusterFile;
@@ -25,6 +26,21 @@ pub(super) fn check(goal: &Goal<'_>, facts: &Facts<'_>) -> anyhow::Result<()> {
         );
     }
     if is_rotated(&facts.root) { Ok(()) } else { check_unchanged(goal.cluster, &facts.files, &[]) }
+}
+
+/// Refuses, before a restore, a cluster file whose operators no recovery bundle names.
+pub(super) fn check_bundles(goal: &Goal<'_>, bundles: &[Bundle]) -> anyhow::Result<()> {
+    let names = |bundle: &Bundle| -> BTreeSet<_> {
+        bundle.shares.iter().map(|share| share.operator.to_string()).collect()
+    };
+    ensure!(
+        bundles.iter().any(|bundle| names(bundle).iter().eq(goal.cluster.operators.keys())),
+        "the cluster file's operators differ from the recovery bundle's ({}). List those under \
+         [operators] in {}; `twinkeep operator change` can change them after the restore",
+        Vec::from_iter(bundles.first().map(names).unwrap_or_default()).join(", "),
+        shown(goal.file)
+    );
+    Ok(())
 }
 
 /// Tells whether the root key was rotated since `init`.

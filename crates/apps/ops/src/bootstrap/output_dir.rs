@@ -41,7 +41,7 @@ impl OutputDir {
     pub(super) const CLUSTER_ID: &'static str = "cluster-id";
     /// Exists while the first host may have a copy of that output.
     pub(super) const INITIALIZING: &'static str = "initializing";
-    /// The options that `init` was given.
+    /// The options that `init` was given, or that the cluster file had at the end of a restore.
     pub(super) const INIT_OPTIONS: &'static str = "init-options";
     /// Exists from the first to the last step of a restore.
     pub(super) const RESTORING: &'static str = "restoring";

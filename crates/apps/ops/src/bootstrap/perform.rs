@@ -183,10 +183,7 @@ impl<'a> Run<'a> {
             Step::IssueCallers => {
                 restore::callers::issue_missing(&self.client(admin, nodes)?, out).await?;
             }
-            Step::FinishRestart(node) => {
-                say!("{}: finishing an interrupted restart", nodes[node].host);
-                nodes[node].host.run("finish_restart", &[]).await?;
-            }
+            Step::FinishRestart(node) => reconfigure::finish_interrupted(nodes[node].host).await?,
             Step::Record(node) => reconfigure::record(nodes[node].host).await?,
             Step::Reload(node) => {
                 Box::pin(reconfigure::reload(self.ops()?, &nodes[node], wait)).await?
@@ -219,6 +216,7 @@ impl<'a> Run<'a> {
                 Box::pin(reconfigure::restart(self.ops()?, &nodes[node], nodes, wait)).await?;
             }
             Step::ResumeBackup => {
+                restore::backup::note_other_location(cluster, self.source()?.1, out)?;
                 Box::pin(restore::backup::resume(self.ops()?, self.source()?.1, wait)).await?;
             }
             Step::RetireAdmin => {
@@ -226,7 +224,13 @@ impl<'a> Run<'a> {
                 let admin = self.client(ADMIN, nodes)?;
                 restore::callers::retire(&admin, &out.caller(TEMPORARY_ADMIN)).await?;
             }
-            Step::EndRestore => fs::remove_file(out.path(OutputDir::RESTORING))?,
+            Step::EndRestore => {
+                // Later runs refuse an edit of these, as they do after `init`.
+                if !self.goal.is_setup {
+                    initialize::record_options(cluster, out)?;
+                }
+                fs::remove_file(out.path(OutputDir::RESTORING))?;
+            }
         }
         Ok(None)
     }
@@ -250,7 +254,13 @@ impl<'a> Hosts<Goal<'a>> for Run<'a> {
             Look::Key(node) => facts.nodes[node].identify().await?,
             Look::Config(node) => nodes[node].validate().await?,
             Look::OperatorKeys => match self.source()?.0.keys()? {
-                Ok(keys) => self.keys = Some(keys),
+                Ok(keys) => {
+                    // An earlier state may have had other operators.
+                    if !self.goal.is_setup && self.source()?.0.selection().is_empty() {
+                        operators::check_bundles(&self.goal, &keys.bundles)?;
+                    }
+                    self.keys = Some(keys);
+                }
                 Err(waiting) => facts.missing_keys = Some(waiting),
             },
             Look::OldNodes => {

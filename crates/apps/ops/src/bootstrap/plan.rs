@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use anyhow::{Context as _, ensure};
+use anyhow::{Context as _, bail, ensure};
 use twinkeep_cli_base::ui::error::Usage;
 use twinkeep_cli_base::ui::output::shown;
 use twinkeep_client::v1;
@@ -89,6 +89,7 @@ pub(super) enum Step {
     SaveRestored,
     Unseal(usize),
     IssueCallers,
+    /// Keeps or undoes an interrupted change of settings, and starts the node.
     FinishRestart(usize),
     /// Records that the cluster file's change was already made on the host.
     Record(usize),
@@ -143,6 +144,13 @@ impl<'a> procedure::Goal for Goal<'a> {
         match self.start {
             Start::Never => {
                 part!(finish_restarts(seen));
+                if let Some(node) = seen.facts.nodes.iter().find(|node| node.change.is_some()) {
+                    bail!(Usage(format!(
+                        "--configure-only does not change {}, which has joined the cluster; run \
+                         the command without it",
+                        node.host
+                    )));
+                }
                 return configure(seen);
             }
             Start::Initialize => part!(initialize(seen)),
@@ -166,6 +174,13 @@ impl<'a> procedure::Goal for Goal<'a> {
         match step {
             Step::Initialize | Step::Restore => nodes[0].in_cluster = true,
             Step::Reload(node) | Step::Restart(node) => nodes[node].change = None,
+            Step::FinishRestart(node) => {
+                nodes.truncate(node);
+                seen.looks.retain(|look| match *look {
+                    Look::Host(index) | Look::Key(index) | Look::Config(index) => index < node,
+                    _ => true,
+                });
+            }
             _ => {}
         }
     }
@@ -276,7 +291,7 @@ impl<'a> Goal<'a> {
     /// Refuses what the running cluster shows, and then makes it match the file.
     fn change_cluster(&self, seen: &Observed<Self>) -> Planned<'a> {
         look!(seen, Look::Cluster);
-        let facts @ Facts { files, nodes, status, .. } = &seen.facts;
+        let facts @ Facts { nodes, status, .. } = &seen.facts;
         operators::check(self, facts)?;
         membership::check(nodes, &status.members)?;
         if self.is_setup {
@@ -290,7 +305,7 @@ impl<'a> Goal<'a> {
         let is_settled = || pending_changes(facts, &members).is_empty();
         let needs_backup = !seen.steps.contains(&Step::Backup)
             && (self.apply_changes || is_settled())
-            && backup::plan(self, files, status).context("backup")?.is_some();
+            && backup::plan(self, facts, status).context("backup")?.is_some();
 
         part!(configure(seen));
         for (index, node) in nodes.iter().enumerate() {

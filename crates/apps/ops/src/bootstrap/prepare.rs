@@ -11,9 +11,10 @@ use twinkeep_orders::order::requested_key;
 
 use super::cluster_file::ClusterFile;
 use super::config_change::ConfigChange;
+use super::drop_in;
 use super::host::{Host, Results};
 use super::plan::{Facts, Goal};
-use super::{drop_in, settings};
+use super::settings::{self, Settings};
 
 /// A host that was inspected.
 pub(super) struct Prepared<'a> {
@@ -31,9 +32,11 @@ pub(super) struct Prepared<'a> {
     is_configured: bool,
     /// What the cluster file changes on a node that has joined.
     pub(super) change: Option<ConfigChange>,
+    /// Its settings once that change is made.
+    pub(super) settings: Settings,
     /// Whether the same change was made on the host.
     pub(super) is_unrecorded: bool,
-    /// Whether an interrupted run may have left it stopped.
+    /// Whether an interrupted run has begun a change, and may have left it stopped.
     pub(super) is_restarting: bool,
 }
 
@@ -98,9 +101,12 @@ impl<'a> Prepared<'a> {
             drop_in::generate(host, &config)?;
         }
         let (in_cluster, is_configured) = (id.is_some(), on_host == Some(&config));
+        let kept = on_host.filter(|_| in_cluster).unwrap_or(&config);
+        let settings = settings::parse(change.as_ref().map_or(kept, |change| &change.new_text))?;
         Ok(Self {
             host,
             ip,
+            settings,
             has_key: in_cluster || (is_configured && found.get("key").is_some()),
             csr_pem: String::new(),
             key_digest: None,

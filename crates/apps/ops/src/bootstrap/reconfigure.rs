@@ -118,30 +118,37 @@ pub(super) async fn restart(
     Box::pin(apply(host, "restart_with", change, is_back)).await
 }
 
-/// Runs a step with the new configuration, and again with the old one unless the new one `works`.
+/// Runs a step with the new configuration, and returns to the old one unless the new one `works`.
 async fn apply(
     host: Host<'_>,
     step: &str,
     change: &ConfigChange,
     works: impl Future<Output = anyhow::Result<()>>,
 ) -> anyhow::Result<()> {
-    let install = async |config: &str| {
-        install_drop_in(host, config).await?;
-        host.run(step, &[config]).await
+    let applied = async {
+        install_drop_in(host, &change.new_text).await?;
+        host.run(step, &[&change.new_text, &host.cluster.node_config(host.node)?]).await?;
+        works.await
     };
-    let applied = match install(&change.new_text).await {
-        Ok(_) => works.await,
-        Err(error) => Err(error),
+    let Err(error) = applied.await else { return host.run("keep_change", &[]).await.map(drop) };
+    let undone = async {
+        install_drop_in(host, &change.old_text).await?;
+        host.run("undo_change", &[]).await
     };
-    if let Err(error) = applied {
-        match install(&change.old_text).await {
-            Ok(_) => bail!("{error:#}\n{host} has its previous configuration again"),
-            Err(again) => {
-                bail!("{error:#}\nrestoring the previous configuration failed too: {again:#}")
-            }
+    match undone.await {
+        Ok(_) => bail!("{error:#}\n{host} has its previous configuration again"),
+        Err(again) => {
+            bail!("{error:#}\nrestoring the previous configuration failed too: {again:#}")
         }
     }
-    record(host).await
+}
+
+/// Ends a restart or a reload that an earlier run has begun. A node that is down gets its previous
+/// configuration, because the new one may be the cause.
+pub(super) async fn finish_interrupted(host: Host<'_>) -> anyhow::Result<()> {
+    say!("{host}: finishing an interrupted restart or reload");
+    install_drop_in(host, host.run("settle_change", &[]).await?.require("config")?).await?;
+    host.run("finish_restart", &[]).await.map(drop)
 }
 
 /// Records that the host has the cluster file's settings.

@@ -23,6 +23,8 @@ pub(super) type Data = BTreeSet<&'static str>;
 pub(super) struct Machine {
     pub(super) config: Option<String>,
     pub(super) generated: Option<String>,
+    /// The configuration that an interrupted restart returns to.
+    before: Option<String>,
     pub(super) key: Option<u8>,
     /// The cluster that its data directory belongs to.
     pub(super) identity: Option<String>,
@@ -292,7 +294,8 @@ impl<'a> Hosts<Goal<'a>> for World<'a> {
                 }
             }
             Step::Restart(index) => {
-                self.machine(index).is_restarting = false;
+                let machine = self.machine(index);
+                (machine.is_restarting, machine.before) = (false, None);
                 self.record(index)?;
             }
             Step::EndRestore => self.files.is_restoring = false,
@@ -338,7 +341,11 @@ impl<'a> Fake<Goal<'a>> for World<'a> {
                 assert!(self.files.cluster_id.is_some(), "the restore's admin is lost");
                 self.reach(index)?.restored = None;
             }
-            Step::FinishRestart(index) => self.reach(index)?.is_restarting = false,
+            Step::FinishRestart(index) => {
+                let machine = self.reach(index)?;
+                machine.config = machine.before.take().or(machine.config.take());
+                machine.is_restarting = false;
+            }
             Step::Reload(index) => drop(self.write_config(index)?),
             Step::Restart(index) => {
                 assert!(self.goal.apply_changes);
@@ -346,6 +353,8 @@ impl<'a> Fake<Goal<'a>> for World<'a> {
                 self.connect()?;
                 let mut stopped = self.machines.values().filter(|one| one.is_restarting);
                 assert!(stopped.next().is_none(), "two nodes are stopped at once");
+                let machine = self.reach(index)?;
+                machine.before = machine.before.take().or(machine.config.clone());
                 self.write_config(index)?.is_restarting = true;
             }
             Step::Join(index) => {

@@ -8,7 +8,12 @@ use twinkeep_cli_base::view::schedule::ScheduleView;
 use twinkeep_client::{Client, v1};
 use twinkeep_delivery::Access;
 
+use super::super::backup::parse;
+use super::super::cluster_file::ClusterFile;
 use super::super::host::retry;
+use super::super::output_dir::OutputDir;
+use super::Restored;
+use crate::context::shell_word;
 use crate::schedule::{TEST_CALL, test_and_set};
 
 const NOT_RESUMED: Advice = Advice {
@@ -17,6 +22,23 @@ const NOT_RESUMED: Advice = Advice {
            URL --replace` and the context ops/ops.toml of the output directory. Then run this \
            command again",
 };
+
+/// Adds an item to the checklist if the cluster file names another location than the resumed one.
+pub(in super::super) fn note_other_location(
+    cluster: &ClusterFile,
+    source: &Access,
+    out: &OutputDir,
+) -> anyhow::Result<()> {
+    let named = cluster.backup.as_deref().and_then(|location| parse(location).ok()?);
+    let (named, resumed) = (named.map(|url| url.to_string()), source.url.to_string());
+    let Some(named) = named.filter(|named| *named != resumed) else { return Ok(()) };
+    let item = format!(
+        "The backup continues at {resumed}, not at the cluster file's location. To move it, run \
+         `twinkeep backup schedule set --bucket {} --replace`.",
+        shell_word(&named)
+    );
+    Restored::note(out, &item)
+}
 
 /// Resumes the schedule unless it is running, and waits for the new incarnation's first snapshot.
 pub(in super::super) async fn resume(

@@ -49,7 +49,7 @@ pub(in super::super) struct Keys {
 
 impl RestoreFlags {
     /// Returns the options of `twinkeepd snapshot-restore` that decide what is restored.
-    pub(super) fn selection(&self) -> Vec<String> {
+    pub(in super::super) fn selection(&self) -> Vec<String> {
         let flag = |name: &str, is_set: bool| is_set.then(|| name.to_owned());
         let options = [
             self.until.clone(),
