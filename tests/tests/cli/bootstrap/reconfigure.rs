@@ -41,8 +41,13 @@ fn interrupted_reload_is_repeated_and_can_be_undone() -> anyhow::Result<()> {
     // The file is replaced, but the node gets no signal.
     shell.succeeds(r#"sed -i "s|, '$HOME/two'||; s/node-service reload/true/" prod.toml"#)?;
     kill_after(shell, "reload_with")?;
+    shell.exits(
+        &format!("{APPLY} --wait 2"),
+        1,
+        &["finishing an interrupted", "check hosts.reload"],
+    )?;
     shell.succeeds(r#"sed -i 's/reload = "true/reload = "node-service reload/' prod.toml"#)?;
-    shell.exits(APPLY, 0, &["finishing an interrupted", "is ready"])?;
+    shell.exits(APPLY, 0, &["reloading", "is ready"])?;
     let back_up = format!("{OPS} backup schedule set --bucket file://$HOME/two --replace");
     eventually(|| {
         let (code, printed) = shell.run(&back_up)?;
@@ -53,7 +58,7 @@ fn interrupted_reload_is_repeated_and_can_be_undone() -> anyhow::Result<()> {
     shell.succeeds(r#"sed -i "1a data-config.outbound.allow = ['127.0.0.9:443']" prod.toml"#)?;
     kill_after(shell, "reload_with")?;
     shell.succeeds("sed -i /127.0.0.9/d prod.toml")?;
-    shell.exits(APPLY, 0, &["reloading", "is ready"])?;
+    shell.exits(BOOTSTRAP, 0, &["is ready"])?;
     shell.exits("grep 127.0.0.9 Ann*/a1/twinkeepd.toml", 1, &[]).map(drop)
 }
 
@@ -69,7 +74,16 @@ fn node_that_an_interrupted_restart_left_down_gets_its_settings_back() -> anyhow
     kill_after(shell, "restart_with")?;
     shell.succeeds("flock -w 60 Ann*/a1/running true; cp first.toml prod.toml")?;
     shell.exits(BOOTSTRAP, 0, &["finishing an interrupted", "is ready"])?;
-    shell.succeeds(": </dev/tcp/127.0.1.11/7102").map(drop)
+    shell.succeeds(": </dev/tcp/127.0.1.11/7102; sed -i s/:7102/:7109/ prod.toml")?;
+
+    // A repair on the host stays.
+    kill_after(shell, "restart_with")?;
+    shell.succeeds(
+        "flock -w 60 Ann*/a1/running true; cp first.toml prod.toml
+        sed -i s/:7109/:7108/ Ann*/a1/twinkeepd.toml",
+    )?;
+    shell.exits(BOOTSTRAP, 0, &["these settings are kept", "is ready"])?;
+    shell.succeeds(": </dev/tcp/127.0.1.11/7108").map(drop)
 }
 
 #[test]

@@ -41,6 +41,8 @@ identify() {
 # $1: the configuration.
 configure() {
     mkdir -p "${config%/*}"
+    # An earlier node on this host may have left a change unfinished.
+    end_change
     printf %s "$1" >"$config.new"
     identify "$config.new"
     # An earlier run may have started the node with the previous configuration.
@@ -65,9 +67,9 @@ validate() {
 # The marker stays until the change is kept or undone, so that a later run can do either.
 begin_change() {
     cp -p "$config" "$config.before"
-    printf %s "$2" >"$config.new"
+    printf %s "$2" | tee "$config.after" >"$config.new"
     printf %s "$3" >"$config.generated.next"
-    sync "$config.before" "$config.generated.next"
+    sync "$config.before" "$config.after" "$config.generated.next"
     printf %s "$1" >"$config.restarting.new"
     commit "$config.restarting"
 }
@@ -87,10 +89,11 @@ reload_with() {
 }
 
 is_reload() { [ "$(cat "$config.restarting")" = reload ]; }
-is_replaced() { [ -e "$config.generated.next" ] && [ "$(cat "$config.before")" != "$(cat "$config")" ]; }
+# False once a person has edited the file.
+is_replaced() { [ -e "$config.generated.next" ] && [ "$(cat "$config.after")" = "$(cat "$config")" ]; }
 put_back() { if is_replaced; then cp -p "$config.before" "$config.new"; replace "$config"; fi; }
 record_next() { mv "$config.generated.next" "$config.generated"; sync "$(dirname "$config")"; }
-end_change() { rm -f "$config.restarting" "$config.generated.next" "$config.before"; }
+end_change() { rm -f "$config.restarting" "$config.generated.next" "$config.before" "$config.after"; }
 
 keep_change() {
     record_next
@@ -103,15 +106,18 @@ undo_change() {
     end_change
 }
 
-# Keeps an interrupted change if the node runs, and undoes it otherwise. Returns the configuration that stays.
+# Keeps an interrupted restart if the node runs, and undoes it otherwise. Returns the configuration that stays.
+# A reload is always undone, because only the workstation can check its effect.
 settle_change() {
     # A running node locks its data directory.
     if flock -n "$data" true; then
         sh -c "$stop"
         put_back
-    else
-        if is_reload; then sh -c "$reload"; fi
-        if is_replaced; then record_next; fi
+    elif is_reload; then
+        put_back
+        [ "$reload" = false ] || sh -c "$reload" || fail "hosts.reload failed; correct it, or remove it to restart the node instead"
+    elif is_replaced; then
+        record_next
     fi
     result config <"$config"
 }

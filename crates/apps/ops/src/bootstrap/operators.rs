@@ -35,8 +35,8 @@ pub(super) fn check_bundles(goal: &Goal<'_>, bundles: &[Bundle]) -> anyhow::Resu
     };
     ensure!(
         bundles.iter().any(|bundle| names(bundle).iter().eq(goal.cluster.operators.keys())),
-        "the cluster file's operators differ from the recovery bundle's ({}). List those under \
-         [operators] in {}; `twinkeep operator change` can change them after the restore",
+        "the cluster file's operators differ from the recovery bundle's ({}). Give the current \
+         --bundle, or list those under [operators] in {}",
         Vec::from_iter(bundles.first().map(names).unwrap_or_default()).join(", "),
         shown(goal.file)
     );

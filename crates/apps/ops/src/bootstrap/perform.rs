@@ -216,8 +216,8 @@ impl<'a> Run<'a> {
                 Box::pin(reconfigure::restart(self.ops()?, &nodes[node], nodes, wait)).await?;
             }
             Step::ResumeBackup => {
-                restore::backup::note_other_location(cluster, self.source()?.1, out)?;
                 Box::pin(restore::backup::resume(self.ops()?, self.source()?.1, wait)).await?;
+                restore::backup::note_other_location(self.ops()?, cluster, out).await?;
             }
             Step::RetireAdmin => {
                 restore::network::note_missing_ranges(self.ops()?, cluster, out).await?;

@@ -100,7 +100,8 @@ impl<'a> Prepared<'a> {
             check_replaceable(found, &config, &path).with_context(|| host.to_string())?;
             drop_in::generate(host, &config)?;
         }
-        let (in_cluster, is_configured) = (id.is_some(), on_host == Some(&config));
+        let (in_cluster, is_changing) = (id.is_some(), found.get("restarting").is_some());
+        let is_configured = on_host == Some(&config) && !is_changing;
         let kept = on_host.filter(|_| in_cluster).unwrap_or(&config);
         let settings = settings::parse(change.as_ref().map_or(kept, |change| &change.new_text))?;
         Ok(Self {
@@ -118,7 +119,7 @@ impl<'a> Prepared<'a> {
                 && cluster.hosts.reconfigure
                 && generated != Some(&config),
             change,
-            is_restarting: in_cluster && found.get("restarting").is_some(),
+            is_restarting: in_cluster && is_changing,
         })
     }
 

@@ -24,17 +24,19 @@ const NOT_RESUMED: Advice = Advice {
 };
 
 /// Adds an item to the checklist if the cluster file names another location than the resumed one.
-pub(in super::super) fn note_other_location(
+pub(in super::super) async fn note_other_location(
+    ops: &Client,
     cluster: &ClusterFile,
-    source: &Access,
     out: &OutputDir,
 ) -> anyhow::Result<()> {
     let named = cluster.backup.as_deref().and_then(|location| parse(location).ok()?);
-    let (named, resumed) = (named.map(|url| url.to_string()), source.url.to_string());
+    let schedule = ops.get_snapshot_schedule(Default::default()).await?.schedule;
+    let (named, resumed) = (named.map(|url| url.to_string()), schedule.unwrap_or_default().bucket);
     let Some(named) = named.filter(|named| *named != resumed) else { return Ok(()) };
     let item = format!(
         "The backup continues at {resumed}, not at the cluster file's location. To move it, run \
-         `twinkeep backup schedule set --bucket {} --replace`.",
+         `twinkeep backup schedule set --bucket {} --replace`, with the credential if it is a \
+         bucket.",
         shell_word(&named)
     );
     Restored::note(out, &item)
