@@ -24,7 +24,7 @@ const STORY: [(&str, &str); 5] = [
     ("admin", "instance release, instance cancel-release"),
 ];
 
-/// The user's files that the examples mention.
+/// The user's files, and the issuer, that the examples mention.
 const FILES: &str = r#"
 mkdir photos; echo cat >photos/cat.jpg; echo report >report.pdf; printf hunter2 >password.txt
 echo '{"username": "shop"}' >login.json
@@ -32,6 +32,10 @@ echo '{"Version": "1",' \
     '"Statement": [{"Effect": "Allow", "Action": "kms:Encrypt", "Resource": "*"}]}' >policy.json
 echo 'path "secret/data/web/*" { capabilities = ["read"] }' >web.hcl
 printf '#!/bin/sh\necho "$DB_PASSWORD" >seen\n' >server; chmod +x server
+printf '{"keys":[{"kty":"OKP","crv":"Ed25519","x":"%s"}]}' \
+    $(head -c32 /dev/zero | base64 | tr -d =) >jwks.json
+twinkeep --as admin access put-jwt-issuer sso --issuer idp --audience kms --jwks-file jwks.json \
+    --claim hd=example.com --caller staff --groups-claim groups --default-instance main
 "#;
 
 /// One node, so that each command sees the previous one's change.
