@@ -134,7 +134,7 @@ impl<R: Listed> SortedList<'_, R> {
                 None => from,
             };
             let positions = match &order {
-                Some(order) => order.walk(from, descends, &start, limit),
+                Some(order) => order.walk(from, descends, &start, limit)?,
                 None => self.stored_secrets(from, limit)?,
             };
             let (view, mut rows) = (control.view(), Vec::new());

@@ -3,10 +3,11 @@
 //! An order holds only positions: texts that sort as their entries do, and end with the entry's id.
 //! Callers share it, and each page reads and authorizes the records itself. Entries are tracked in
 //! groups, and only a group whose stamp has changed is read again. Secrets are one group, which
-//! follows their [journal](JournalEntry) and is read again only if it has missed an entry. By
-//! creation time, a changed group of keys reads its ids, and only the records of new keys.
+//! follows their [journal](JournalEntry) and is read again only if it has missed an entry.
+//! Keys by creation time have a smaller form, in `key_dates`.
 
-use std::collections::btree_set::Range;
+mod key_dates;
+
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::ops::Bound::{self, Excluded, Included, Unbounded};
 use std::sync::Arc;
@@ -24,6 +25,8 @@ use twinkeep_core::record::{KeyRecord, Record};
 use twinkeep_core::secret::{JournalEntry, Secret, SecretCount};
 use twinkeep_core::state::{Fault, Read, RowMark};
 
+use self::key_dates::KeyDates;
+use crate::error::CallError;
 use crate::limits::ORDERS_BYTES_MAX;
 use crate::ports::ControlPlane;
 
@@ -79,17 +82,6 @@ pub trait Listed: Sized + Send + Sync {
         with_destroyed: bool,
     ) -> Result<Vec<Self>, Fault>;
 
-    /// Returns the ids of a group in order, if the position of an id never changes in this sort.
-    fn fixed_ids(
-        _view: &dyn Read,
-        _instance: InstanceId,
-        _group: u8,
-        _sort: Sort,
-        _with_destroyed: bool,
-    ) -> Result<Option<Vec<String>>, Fault> {
-        Ok(None)
-    }
-
     /// Returns the text by which this record is sorted.
     fn position(&self, sort: Sort) -> String;
 
@@ -118,35 +110,14 @@ impl Listed for KeyRecord {
         with_destroyed: bool,
     ) -> Result<Vec<Self>, Fault> {
         let after = after.and_then(|id| id.parse().ok());
-        let ids = key_ids(view, instance, group, after, with_destroyed)?;
+        let ids = key_ids(view, instance, group, after, with_destroyed, CHUNK_ROWS)?;
         Ok(Self::load_each(view, &ids)?.into_iter().flatten().collect())
-    }
-
-    fn fixed_ids(
-        view: &dyn Read,
-        instance: InstanceId,
-        group: u8,
-        sort: Sort,
-        with_destroyed: bool,
-    ) -> Result<Option<Vec<String>>, Fault> {
-        if sort != Sort::Created {
-            return Ok(None);
-        }
-        let (mut all, mut after) = (Vec::new(), None);
-        loop {
-            let ids = key_ids(view, instance, group, after, with_destroyed)?;
-            all.extend(ids.iter().map(ToString::to_string));
-            if ids.len() < CHUNK_ROWS {
-                return Ok(Some(all));
-            }
-            after = ids.last().copied();
-        }
     }
 
     fn position(&self, sort: Sort) -> String {
         let (tag, id) = (sort.tag(), self.id);
         match (sort, self.lifecycle.aliases.keys().next()) {
-            (Sort::Created, _) => format!("{tag}{:015}:{id}", self.created_ms),
+            (Sort::Created, _) => key_dates::position(&(self.created_ms, id)),
             // A space sorts before every character of an alias.
             (Sort::Name, Some(alias)) => format!("{tag}{:.ALIAS_BYTES_MAX$} {id}", alias.as_str()),
             (Sort::Name, None) => format!("{tag}{id}"),
@@ -166,18 +137,19 @@ impl Listed for KeyRecord {
     }
 }
 
-/// Reads [`CHUNK_ROWS`] key ids of a group after an id, or fewer at its end.
+/// Reads `limit` key ids of a group after an id, or fewer at its end.
 fn key_ids(
     view: &dyn Read,
     instance: InstanceId,
     group: u8,
     after: Option<KeyId>,
     with_destroyed: bool,
+    limit: usize,
 ) -> Result<Vec<KeyId>, Fault> {
     let before_group = (u128::from(group) << 120).checked_sub(1);
     let before_group = before_group.map(|id| KeyId::from_bytes(id.to_be_bytes()));
     let ids_of = if with_destroyed { keys_of } else { live_keys_of };
-    let mut ids = ids_of(view, instance, after.or(before_group), CHUNK_ROWS)?;
+    let mut ids = ids_of(view, instance, after.or(before_group), limit)?;
     ids.retain(|id| id.as_bytes()[0] == group);
     Ok(ids)
 }
@@ -254,39 +226,36 @@ impl Group {
             self.sorted.insert(new);
         }
     }
-
-    /// Returns the group's ids that are not among the sorted `ids`, and those that it lacks.
-    fn compare(&self, ids: Vec<String>) -> (Vec<String>, Vec<String>) {
-        let (mut gone, mut added) = (Vec::new(), Vec::new());
-        let mut known = self.positions.iter().map(|at| id_in(at)).peekable();
-        for id in ids {
-            while let Some(earlier) = known.next_if(|known| *known < id.as_str()) {
-                gone.push(earlier.to_owned());
-            }
-            if known.next_if(|known| *known == id).is_none() {
-                added.push(id);
-            }
-        }
-        gone.extend(known.map(str::to_owned));
-        (gone, added)
-    }
 }
 
 /// One list in one order.
-#[derive(Default)]
-pub struct Order {
-    groups: Vec<Group>,
+pub struct Order(Entries);
+
+enum Entries {
+    Texts(Vec<Group>),
+    KeyDates(KeyDates),
 }
 
 impl Order {
+    fn new((kind, _, sort, _): OrderId) -> Self {
+        Self(match (kind, sort) {
+            (<KeyRecord as Listed>::KIND, Sort::Created) => Entries::KeyDates(KeyDates::default()),
+            _ => Entries::Texts(Vec::new()),
+        })
+    }
+
     /// Returns up to `limit` positions that have a prefix, from a bound on.
-    pub fn walk<'a>(
-        &'a self,
+    pub fn walk(
+        &self,
         from: Bound<&str>,
         descends: bool,
         prefix: &str,
         limit: usize,
-    ) -> Vec<String> {
+    ) -> Result<Vec<String>, CallError> {
+        let groups = match &self.0 {
+            Entries::KeyDates(dates) => return dates.walk(from, descends, limit),
+            Entries::Texts(groups) => groups,
+        };
         let end = format!("{prefix}{}", char::MAX);
         let range = match (from, descends) {
             (Included(at) | Excluded(at), false) if at >= prefix => (from, Unbounded),
@@ -294,18 +263,25 @@ impl Order {
             (_, false) => (Included(prefix), Unbounded),
             (_, true) => (Unbounded, Excluded(end.as_str())),
         };
-        let advance = |mut rest: Range<'a, Arc<str>>| {
-            Some((if descends { rest.next_back() } else { rest.next() }?, rest))
-        };
-        let ranges = self.groups.iter().map(|group| group.sorted.range::<str, _>(range));
-        let mut heads: BTreeMap<_, _> = ranges.filter_map(advance).collect();
-        let found = std::iter::from_fn(|| {
-            let (next, rest) = if descends { heads.pop_last() } else { heads.pop_first() }?;
-            heads.extend(advance(rest));
-            Some(next)
-        });
-        found.take_while(|at| at.starts_with(prefix)).take(limit).map(ToString::to_string).collect()
+        let ranges = groups.iter().map(|group| group.sorted.range::<str, _>(range));
+        let found = merge(ranges, descends).take_while(|at| at.starts_with(prefix));
+        Ok(found.take(limit).map(ToString::to_string).collect())
     }
+}
+
+/// Merges sorted ranges that have no entry in common.
+fn merge<R: DoubleEndedIterator<Item: Ord>>(
+    ranges: impl Iterator<Item = R>,
+    descends: bool,
+) -> impl Iterator<Item = R::Item> {
+    let advance =
+        move |mut rest: R| Some((if descends { rest.next_back() } else { rest.next() }?, rest));
+    let mut heads: BTreeMap<_, _> = ranges.filter_map(advance).collect();
+    std::iter::from_fn(move || {
+        let (next, rest) = if descends { heads.pop_last() } else { heads.pop_first() }?;
+        heads.extend(advance(rest));
+        Some(next)
+    })
 }
 
 type OrderId = (&'static str, InstanceId, Sort, bool);
@@ -331,7 +307,14 @@ impl Orders {
     ) -> Result<OwnedMutexGuard<Order>, Fault> {
         let (order, bytes) = self.used((R::KIND, instance, sort, with_destroyed));
         let mut order = order.lock_owned().await;
-        let (groups, marks) = (&mut order.groups, R::marks(instance));
+        let groups = match &mut order.0 {
+            Entries::Texts(groups) => groups,
+            Entries::KeyDates(dates) => {
+                dates.update(control, instance, with_destroyed, &bytes).await?;
+                return Ok(order);
+            }
+        };
+        let marks = R::marks(instance);
         groups.resize_with(marks.len(), Group::default);
         let mut chunks = 0_usize;
         for (number, mark) in (0..=u8::MAX).zip(marks) {
@@ -359,18 +342,6 @@ impl Orders {
                     let count = names.map(|names| names.len());
                     group.journal = count.map(|count| seen + count as u64);
                     group.stamp = stamp.filter(|_| count.is_some_and(|count| count < CHUNK_ROWS));
-                } else if group.stamp.is_some()
-                    && let Some(ids) =
-                        R::fixed_ids(&*control.view(), instance, number, sort, with_destroyed)?
-                {
-                    let (gone, added) = group.compare(ids);
-                    gone.iter().for_each(|id| group.replace(id, None, &bytes));
-                    for id in added {
-                        let entry = R::find(&*control.view(), instance, &id)?;
-                        let new = entry.map(|entry| entry.position(sort));
-                        group.replace(&id, new, &bytes);
-                    }
-                    group.stamp = stamp;
                 } else {
                     let kept = group.positions.len().saturating_sub(16 * CHUNK_ROWS);
                     for former in group.positions.drain(kept..) {
@@ -398,7 +369,9 @@ impl Orders {
         // Freed after the lock is released.
         let mut dropped = Vec::new();
         let mut all = self.all.lock();
-        let order = all.shift_remove(&id).unwrap_or_default();
+        let order = all.shift_remove(&id);
+        let order =
+            order.unwrap_or_else(|| (Arc::new(AsyncMutex::new(Order::new(id))), Arc::default()));
         all.insert(id, order.clone());
         let largest = all.iter().max_by_key(|(_, order)| size(order)).map(|(id, _)| *id);
         let mut held = HashMap::<InstanceId, usize>::new();
@@ -422,24 +395,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn comparison_finds_removed_and_new_ids() {
-        let positions = ["created:9:b", "created:1:c", "created:5:e", "created:2:g"];
-        let group = Group { positions: positions.map(Arc::from).into(), ..Group::default() };
-        let (gone, added) = group.compare(["a", "c", "d", "e"].map(str::to_owned).into());
-        assert_eq!((gone.concat(), added.concat()), ("bg".to_owned(), "ad".to_owned()));
-    }
-
-    #[test]
     fn walk_merges_the_groups_in_both_directions() {
         let group = |positions: &[&str]| Group {
             sorted: positions.iter().copied().map(Arc::from).collect(),
             ..Group::default()
         };
         let groups = [&["a1", "b1", "b4"][..], &[], &["b2", "b3", "c1"]].map(group).into();
-        let order = Order { groups };
-        assert_eq!(order.walk(Unbounded, false, "b", 9), ["b1", "b2", "b3", "b4"]);
-        assert_eq!(order.walk(Excluded("b1"), false, "", 2), ["b2", "b3"]);
-        assert_eq!(order.walk(Included("b3"), true, "b", 9), ["b3", "b2", "b1"]);
+        let order = Order(Entries::Texts(groups));
+        assert_eq!(order.walk(Unbounded, false, "b", 9).unwrap(), ["b1", "b2", "b3", "b4"]);
+        assert_eq!(order.walk(Excluded("b1"), false, "", 2).unwrap(), ["b2", "b3"]);
+        assert_eq!(order.walk(Included("b3"), true, "b", 9).unwrap(), ["b3", "b2", "b1"]);
     }
 
     /// Uses an order of each instance and sort in turn, and gives it a size in tenths of the limit.
