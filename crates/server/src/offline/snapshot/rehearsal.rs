@@ -87,12 +87,14 @@ pub(super) async fn open_all(state: &dyn Read, keyring: &Keyring) -> anyhow::Res
     let opener = Opener { state, keyring, backend: SoftwareBackend::new()? };
     let mut findings = Findings::default();
     let mut from = Vec::new();
-    while let Some(keys) = next_page::<KeyRecord>(state, &[], &mut from)? {
-        for key in &keys {
-            for version in KeyVersionRecord::list(state, key.id.as_bytes(), &[], usize::MAX)? {
-                let name = || format!("key {} version {}", key.id, version.number);
-                findings.keys.add(opener.key(key, version.number).await, name);
-            }
+    while let Some(versions) = next_page::<KeyVersionRecord>(state, &[], &mut from)? {
+        let ids: Vec<_> = versions.iter().map(|version| version.key).collect();
+        let keys = KeyRecord::load_each(state, &ids)?.into_iter().zip(&versions);
+        let found: Vec<_> = keys.filter_map(|(key, version)| Some((key?, version))).collect();
+        let ids: Vec<_> = found.iter().map(|(key, version)| material_id(key, version)).collect();
+        for ((key, version), sealed) in found.iter().zip(SealedRecord::load_each(state, &ids)?) {
+            let name = || format!("key {} version {}", key.id, version.number);
+            findings.keys.add(opener.open(key, Some(version), sealed).await, name);
         }
     }
     from.clear();
@@ -120,6 +122,10 @@ fn next_page<R: Record>(
     Ok(Some(page))
 }
 
+fn material_id(key: &KeyRecord, version: &KeyVersionRecord) -> <SealedRecord as Record>::Id {
+    (RecordKind::KeyMaterial, key.instance, version.own_row())
+}
+
 struct Opener<'a> {
     state: &'a dyn Read,
     keyring: &'a Keyring,
@@ -133,6 +139,18 @@ impl Opener<'_> {
         key: &KeyRecord,
         number: KeyVersionNumber,
     ) -> anyhow::Result<Option<KeyHandle>> {
+        let version = KeyVersionRecord::load(self.state, &(key.id, number))?;
+        let load = |version| SealedRecord::load(self.state, &material_id(key, version));
+        let sealed = version.as_ref().map(load).transpose()?.flatten();
+        self.open(key, version.as_ref(), sealed).await
+    }
+
+    async fn open(
+        &self,
+        key: &KeyRecord,
+        version: Option<&KeyVersionRecord>,
+        sealed: Option<SealedRecord>,
+    ) -> anyhow::Result<Option<KeyHandle>> {
         let instance = InstanceRecord::load(self.state, &key.instance)?;
         if key.lifecycle.material_deleted
             || matches!(key.state, KeyState::Destroyed | KeyState::PendingImport)
@@ -140,17 +158,15 @@ impl Opener<'_> {
         {
             return Ok(None);
         }
-        let version = KeyVersionRecord::load(self.state, &(key.id, number))?;
         let version = version.context("the key version is missing")?;
         if version.backend != BackendKind::Software {
             return Ok(None);
         }
-        let id = (RecordKind::KeyMaterial, key.instance, version.own_row());
-        let sealed = SealedRecord::load(self.state, &id)?.context("the key material is missing")?;
+        let sealed = sealed.context("the key material is missing")?;
         let material = self.keyring.open_material(self.state, &sealed)?;
         let template = KeyTemplate {
             key_id: key.id,
-            version: number,
+            version: version.number,
             version_id: version.id,
             spec: key.spec,
             usage: key.usage,
