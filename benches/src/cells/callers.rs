@@ -43,6 +43,36 @@ pub(super) fn with_policy(cluster: &Cluster, caller: &str, count: usize) -> anyh
 
 /// Trusts a new issuer, and returns a caller's JWT that is as long as one of Kubernetes.
 pub(super) fn jwt(cluster: &Cluster, caller: &str) -> anyhow::Result<String> {
+    sign(cluster, caller, "", json!({"padding": "x".repeat(550)}))
+}
+
+/// As [`jwt`], for a member of some groups with ids like Entra ID's. Each group may use keys.
+pub(super) fn member(cluster: &Cluster, caller: &str, count: u32) -> anyhow::Result<String> {
+    let id = |n: u32| format!("{:08x}-7d1e-4b5a-9c3f-0a6e2d8b41f7", n.wrapping_mul(0x9e37_79b9));
+    let groups: Vec<_> = (0..count).map(id).collect();
+    let options = "--groups-claim groups --default-instance main";
+    let jwt =
+        sign(cluster, caller, options, json!({"padding": "x".repeat(550), "groups": groups}))?;
+    let grantees = groups.iter().map(|group| format!("group:{caller}:{group}"));
+    for grantee in grantees.chain((count == 0).then(|| caller.to_owned())) {
+        let grant = format!("access grant {grantee} --role KEY_USER --instance main");
+        cluster.succeeds(&format!("twinkeep --as admin {grant}"))?;
+    }
+    Ok(jwt)
+}
+
+/// As [`jwt`], about `more_bytes` longer, for a caller that may use keys.
+pub(super) fn padded(cluster: &Cluster, caller: &str, more_bytes: usize) -> anyhow::Result<String> {
+    with_role(cluster, caller)?;
+    sign(cluster, caller, "", json!({"padding": "x".repeat(550 + more_bytes * 3 / 4)}))
+}
+
+fn sign(
+    cluster: &Cluster,
+    caller: &str,
+    options: &str,
+    mut claims: serde_json::Value,
+) -> anyhow::Result<String> {
     let pair = EcdsaKeyPair::generate(&ECDSA_P256_SHA256_FIXED_SIGNING)?;
     let (x, y) = pair.public_key().as_ref()[1..].split_at(32);
     let [x, y] = [x, y].map(|coordinate| URL_SAFE_NO_PAD.encode(coordinate));
@@ -50,15 +80,10 @@ pub(super) fn jwt(cluster: &Cluster, caller: &str) -> anyhow::Result<String> {
     std::fs::write(cluster.path("jwks.json"), keys.to_string())?;
     cluster.succeeds(&format!(
         "twinkeep --as admin access put-jwt-issuer {caller} --issuer {caller} --audience twinkeep \
-         --jwks-file jwks.json --claim sub=load --caller {caller}"
+         --jwks-file jwks.json --claim sub=load --caller {caller} {options}"
     ))?;
-    let claims = json!({
-        "iss": caller,
-        "aud": "twinkeep",
-        "sub": "load",
-        "exp": unix_ms() / 1000 + 3600,
-        "padding": "x".repeat(550),
-    });
+    (claims["iss"], claims["aud"]) = (caller.into(), "twinkeep".into());
+    (claims["sub"], claims["exp"]) = ("load".into(), (unix_ms() / 1000 + 3600).into());
     let message = [json!({"alg": "ES256"}), claims]
         .map(|part| URL_SAFE_NO_PAD.encode(part.to_string()))
         .join(".");

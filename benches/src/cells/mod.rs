@@ -13,6 +13,7 @@ mod external;
 mod fairness;
 pub(crate) mod footprint;
 mod front_ends;
+mod groups;
 mod hotpath;
 mod instance_api;
 mod instances;
@@ -93,6 +94,7 @@ cells! {
     "audit" "the memory of delivery, bytes of a stored record, search" audit::run;
     "production" "Encrypt with a bearer token, a policy and audit delivery, on a second cluster"
         production::run;
+    "groups" "Encrypt with a JWT that lists 200 groups, on a second cluster" groups::run;
     "external" "Encrypt with an external key, beside its 5 ms proxy, on a second cluster"
         external::run;
     "secrets"
