@@ -20,6 +20,7 @@ libfuzzer_sys::fuzz_target!(|text: &str| {
         max_ms: None,
         parents: vec![own],
         aws_session: None,
+        holder: None,
     };
     let token = key.issue(&claims);
     assert_eq!(key.verify(&token), Some(claims));

@@ -23,7 +23,9 @@ use crate::channel::Channel;
 use crate::client::{Client, Shared};
 use crate::connect::Dialer;
 use crate::contexts::parse_instance;
-use crate::credentials::{self, Credentials, Login, Renewal, Session, Token, TokenSource};
+use crate::credentials::{
+    self, Credentials, Login, Renewal, Session, Source, Token, TokenCommand, TokenSource,
+};
 use crate::fence::IncarnationFence;
 use crate::latency::Latency;
 use crate::metrics::Totals;
@@ -107,6 +109,7 @@ pub struct Builder {
     node_keys: Option<Vec<[u8; 32]>>,
     identity: Option<Identity>,
     token: Option<TokenSource>,
+    token_program: PathBuf,
     login: Option<Login>,
     renew_certificate: bool,
     defer_credential: bool,
@@ -135,6 +138,7 @@ impl Default for Builder {
             node_keys: None,
             identity: None,
             token: None,
+            token_program: "twinkeep".into(),
             login: None,
             renew_certificate: false,
             defer_credential: false,
@@ -233,9 +237,20 @@ impl Builder {
 
     /// Like [`Self::token`], but reads a file, and reloads it every two seconds. Use it for a
     /// projected Kubernetes token.
+    ///
+    /// A file named `*.sign-in` is from `twinkeep login ADDRESS`. The client then gets its tokens
+    /// by running `twinkeep token`, from the first call on and before each token expires.
     #[must_use]
     pub fn token_file(mut self, path: impl Into<PathBuf>) -> Self {
         self.token = Some(TokenSource::File(path.into()));
+        self
+    }
+
+    /// Sets the path of the `twinkeep` program for the [file of a sign-in](Self::token_file).
+    /// Default: the one on `$PATH`.
+    #[must_use]
+    pub fn token_program(mut self, path: impl Into<PathBuf>) -> Self {
+        self.token_program = path.into();
         self
     }
 
@@ -494,7 +509,12 @@ impl Builder {
             if !self.defer_credential {
                 login.request().map_err(|problem| invalid("the login", &problem))?;
             }
-            credentials.session = Some(Arc::new(Session::new(login)));
+            credentials.session = Some(Arc::new(Session::new(Source::Login(login))));
+        } else if let Some(TokenSource::File(file)) = &self.token
+            && credentials::is_sign_in(file)
+        {
+            let command = TokenCommand { program: self.token_program.clone(), file: file.clone() };
+            credentials.session = Some(Arc::new(Session::new(Source::Command(command))));
         } else if let Some(source) = &self.token {
             if let TokenSource::File(path) = source {
                 credentials.token_file = Some(path.clone());

@@ -3,6 +3,7 @@
 use std::fmt;
 use std::ops::Deref;
 
+use bytes::Bytes;
 use twinkeep_proto::v1::ErrorReason;
 
 /// The message of an [`Error`](crate::Error), with the service's reason and the request id.
@@ -14,6 +15,8 @@ pub struct Detail {
     text: String,
     pub(crate) reason: Option<ErrorReason>,
     pub(crate) request_id: Option<Box<str>>,
+    /// The encoded issuers at which a caller without a credential can sign in.
+    pub(crate) sign_in: Box<[Bytes]>,
 }
 
 impl Detail {
@@ -33,7 +36,7 @@ impl Detail {
 
     /// Returns another text with the same reason and request id.
     pub(crate) fn reworded(&self, text: String) -> Self {
-        Self { text, reason: self.reason, request_id: self.request_id.clone() }
+        Self { text, ..self.clone() }
     }
 }
 

@@ -236,6 +236,8 @@ impl Error {
         if with_request_id && let Some(id) = request_id(status) {
             message = message.with_request_id(id);
         }
+        let sign_in = status.metadata().get_all_bin(metadata::SIGN_IN);
+        message.sign_in = sign_in.iter().filter_map(|value| value.to_bytes().ok()).collect();
         // tonic reports a broken connection under several codes, which all mean the same here.
         if is_transport_error(status) && status.code() != Code::DeadlineExceeded {
             return Self::Unavailable { message, attempts, outcome };

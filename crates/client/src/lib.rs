@@ -81,6 +81,7 @@ mod control;
 mod credentials;
 mod data_keys;
 mod detail;
+mod display_names;
 mod error;
 mod exchange;
 mod fence;

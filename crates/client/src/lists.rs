@@ -39,5 +39,9 @@ all_pages! {
     all_client_keys: list_client_keys(ListClientKeysRequest) -> client_keys: ClientKey;
     all_approvals: list_approvals(ListApprovalsRequest) -> approvals: PendingApproval;
     all_credentials: list_credentials(ListCredentialsRequest) -> credentials: Credential;
+    all_people: list_people(ListPeopleRequest) -> people: Person;
+    all_usable_resources:
+        list_usable_resources(ListUsableResourcesRequest) -> resources: UsableResource;
+    all_offboardings: list_offboardings(ListOffboardingsRequest) -> offboardings: Offboarding;
     all_login_roles: list_login_roles(ListLoginRolesRequest) -> roles: LoginRole;
 }

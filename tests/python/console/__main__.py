@@ -14,6 +14,7 @@ import lists
 import logins
 import mistakes
 import overview
+import people
 import resources
 import two_zones
 from rig import User, started
@@ -43,6 +44,9 @@ STEPS = [
     overview.denied_diagnosis_is_not_shown_as_an_outage,
     overview.chosen_instance_is_remembered,
     languages.browser_or_switch_chooses_the_language,
+    people.group_gets_its_access_in_the_console,
+    people.engineer_opens_on_what_its_groups_can_use,
+    people.name_is_text_beside_its_caller,
 ]
 # The full tier runs these next. Each leaves the cluster healthy.
 SLOW_STEPS = [

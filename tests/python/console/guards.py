@@ -166,7 +166,7 @@ def team_members_act_as_themselves(cluster, user):
         ann.fill({"Token": token["token"]})
         ann.press("Sign in")
         ann.arrive()
-        ann.sees("To open a key")
+        ann.sees("Keys that you can use")
         assert ann.context.cookies()[0]["secure"]
         ann.page.goto(url + "/ui/west/access/me")
         assert ann.page.url == ann.base

@@ -181,7 +181,7 @@ def wizard_omits_the_key_for_secrets(cluster, user):
     assert "key-" not in user.field("Key").inner_text()
 
 
-def key_user_gets_only_a_search_field(cluster, user):
+def key_user_gets_its_keys_and_a_search_field(cluster, user):
     admin(cluster, "instance create shop", "access grant clerk --role KEY_USER --instance shop")
     cluster.cli("key", "create", "--instance", "shop", "--alias", "alias/orders")
     admin(cluster, f"access create-token clerk --out {cluster.folder}/clerk.token")
@@ -191,7 +191,8 @@ def key_user_gets_only_a_search_field(cluster, user):
         clerk.fill({"Token": (cluster.folder / "clerk.token").read_text().strip()})
         clerk.press("Sign in")
         clerk.arrive()
-        clerk.sees("To open a key")
+        clerk.sees("alias/orders", clerk.card("Keys that you can use"))
+        clerk.open("keys")
         assert "kst-" not in clerk.main.inner_text() and not clerk.main.locator("select").count()
         clerk.fill({"ID or alias": "orders"})
         clerk.press("Search")
@@ -236,7 +237,7 @@ STEPS = [
     fingerprint_is_pasted_from_openssl,
     typing_mistakes_are_explained_in_chinese,
     wizard_omits_the_key_for_secrets,
-    key_user_gets_only_a_search_field,
+    key_user_gets_its_keys_and_a_search_field,
     used_link_says_how_to_get_another,
     zone_loss_is_shown_in_its_first_second,
     new_key_warns_of_a_lost_zone,

@@ -128,7 +128,7 @@ class NewCluster(Cluster):
         return json.loads(admitted)["node_id"]
 
 
-def main(program, libraries, *names):
+def main(program, libraries, *names, steps=STEPS):
     with contextlib.ExitStack() as stack:
         folder = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="twinkeep-console-")))
         cluster = NewCluster(program, folder, stack)
@@ -138,7 +138,7 @@ def main(program, libraries, *names):
             cluster.initialize()
             user = User(chromium.launch(executable_path=shutil.which("chromium")))
             user.sign_in(cluster.link())
-            for step in [{step.__name__: step for step in STEPS}[name] for name in names] or STEPS:
+            for step in [{step.__name__: step for step in steps}[name] for name in names] or steps:
                 began = time.monotonic()
                 step(cluster, user)
                 assert not user.errors, user.errors

@@ -4,6 +4,7 @@ import sys
 from urllib.parse import parse_qs, urlsplit
 
 import oidc_provider_mock
+import public_clients
 from authlib.oauth2.rfc7636 import create_s256_code_challenge
 from flask import request
 
@@ -24,11 +25,12 @@ def remember_challenge(response):
 
 @app.before_request
 def check_verifier():
-    if request.path != "/oauth2/token":
+    if request.path != "/oauth2/token" or request.form["grant_type"] != "authorization_code":
         return None
     is_right = create_s256_code_challenge(request.form["code_verifier"]) == challenges[request.form["code"]]
     return None if is_right else ({"error": "invalid_grant"}, 400)
 
 
+public_clients.add_to(app)
 host, port = sys.argv[1].split(":")
 app.run(host, int(port), debug=False, ssl_context=tuple(sys.argv[2:]))

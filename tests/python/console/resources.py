@@ -278,6 +278,14 @@ def access_point_gets_a_client_key(cluster, user):
     assert not cluster.call("ListClientKeys")["clientKeys"]
 
 
+def audit_table_fits_a_laptop(user):
+    user.page.set_viewport_size({"width": 1280, "height": 720})
+    table = user.main.locator(".table")
+    assert table.evaluate("table => table.scrollWidth <= table.clientWidth")
+    assert table.evaluate("table => table.getBoundingClientRect().right <= innerWidth")
+    user.page.set_viewport_size({"width": 1440, "height": 900})
+
+
 def actions_are_audited_and_exported(cluster, user):
     actions = (
         "EnableInstance UpgradeInstance RenewInstance DisconnectHsm ConnectHsm ConnectExternal RotateKey "
@@ -288,6 +296,7 @@ def actions_are_audited_and_exported(cluster, user):
     )
     user.open("audit?caller=console")
     user.inspect("audit")
+    audit_table_fits_a_laptop(user)
     user.sees("RevokeToken")
     expect(user.row("GetCallerIdentity")).to_have_count(0)
     name, content = user.download("Export CSV")

@@ -13,7 +13,7 @@ CALLERS = {
     "holder": ("grant {} --role UNSEALER --cluster-wide", "No share is needed now"),
     "operator": ("grant {} --role OPERATOR --cluster-wide", "If this is lost now"),
     "auditor": ("grant {} --role AUDITOR --cluster-wide", "If this is lost now"),
-    "user": ("grant {} --role KEY_USER --instance shop", "To open a key"),
+    "user": ("grant {} --role KEY_USER --instance shop", "alias/orders"),
     "owner": ("grant {} --role KEY_ADMIN --key shop/alias/orders", "alias/orders"),
     "developer": ("grant {} --role KEY_ADMIN --instance shop", "alias/orders"),
     "tenant": ("grant {} --role ADMIN --instance shop", "alias/orders"),

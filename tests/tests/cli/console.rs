@@ -32,6 +32,11 @@ fn slow_browser_connects_signs_on_and_unseals_on_a_new_cluster() -> anyhow::Resu
 }
 
 #[test]
+fn slow_company_signs_in_with_browsers_and_device_codes() -> anyhow::Result<()> {
+    browse("company.py", &[])
+}
+
+#[test]
 fn slow_browser_guides_every_role_on_a_bootstrapped_cluster() -> anyhow::Result<()> {
     browse("first_use.py", &[])
 }

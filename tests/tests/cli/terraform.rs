@@ -37,6 +37,14 @@ async fn every_resource_is_applied_upgraded_imported_and_destroyed() -> anyhow::
     run(&cluster, "scenario.py", "")
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn access_of_a_group_is_applied_imported_and_destroyed() -> anyhow::Result<()> {
+    if !in_private_network(&[&terraform()?, "python3"])? {
+        return Ok(());
+    }
+    run(&Cluster::small().await?, "groups.py", "")
+}
+
 /// `TWINKEEP_SEED` selects other changes.
 #[tokio::test(flavor = "multi_thread")]
 async fn secrets_keep_their_values_through_random_applies() -> anyhow::Result<()> {

@@ -143,6 +143,51 @@ async fn token_works_with_the_command_line_curl_and_a_client_that_follows_its_fi
     Ok(())
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn stranger_learns_only_the_login_clients() -> anyhow::Result<()> {
+    let cluster = Cluster::start_with(&["--topology", "1"]).await?;
+    let put = |name: &str, more: &str| {
+        format!(
+            "twinkeep --as admin access put-jwt-issuer {name} --issuer https://{name}.invalid \
+             --audience cli --jwks-file jwks.json --caller '{name}.{{sub}}' --default-instance \
+             main {more}"
+        )
+    };
+    cluster.succeeds(
+        r#"printf '{"keys":[{"kty":"OKP","crv":"Ed25519","x":"%s"}]}' \
+               $(head -c32 /dev/zero | base64 | tr -d =) >jwks.json"#,
+    )?;
+    cluster.succeeds(&put("hidden", ""))?;
+    cluster.fails(&put("a", "--login-client-id other"), 2, "add it to the audiences")?;
+    cluster.fails(&put("a", "--login-client-id cli --login-scope 'a b'"), 2, "without spaces")?;
+    let client = "--login-client-id cli --login-scope groups --login-public-secret open";
+    for name in ["a", "b", "c", "d"] {
+        cluster.succeeds(&put(name, client))?;
+    }
+    cluster.fails(&put("e", client), 2, "issuers with a login client")?;
+    cluster.fails(&put("a", ""), 4, "the login client")?;
+
+    let address = cluster.node("a1")?.client_address.to_string();
+    let stranger = Client::builder().root_file(cluster.path("callers/endpoint-root.pem"));
+    let offered = stranger.endpoint(&address).build()?.sign_in_issuers().await?;
+    let expected = ["a", "b", "c", "d"].map(|name| v1::JwtIssuer {
+        name: name.into(),
+        issuer: format!("https://{name}.invalid"),
+        login_client: Some(v1::LoginClient {
+            client_id: "cli".into(),
+            scopes: vec!["groups".into()],
+            public_secret: "open".into(),
+        }),
+        ..Default::default()
+    });
+    ensure!(offered == expected, "{offered:?}");
+    let login =
+        format!("twinkeep --config new.toml login {address} --root callers/endpoint-root.pem");
+    cluster.fails(&login, 2, "one of: a, b, c, d")?;
+    cluster.fails(&format!("{login} --issuer a --client-id mine"), 2, "another client")?;
+    Ok(())
+}
+
 struct Server(Child);
 
 impl Drop for Server {

@@ -7,7 +7,8 @@ use twinkeep_client::{Client, v1};
 use twinkeep_tests::network::{Fault, among_clients};
 use twinkeep_tests::{Cluster, create_fail_closed, eventually, until};
 
-const REVOCATIONS: [&str; 3] = [
+const REVOCATIONS: [&str; 4] = [
+    "offboard by-name",
     "revoke-certificate callers/by-certificate.pem",
     "revoke-token $(twinkeep access list-tokens by-token --output json | jq -r .credentials[0].id)",
     "put-policy --caller by-deny --cluster-wide --file deny.json",
@@ -67,7 +68,7 @@ fn revocation_is_called_effective_only_when_no_node_honors_the_old_access() -> a
             r#"twinkeep secret create db --random --key {key_id}
                twinkeep key set-grace {key_with_grace} --grace 1h
                admin='twinkeep --as admin access'
-               for caller in by-certificate by-token by-deny; do
+               for caller in by-certificate by-token by-deny by-name; do
                    $admin issue-certificate $caller --out callers
                    for template in encrypt-only secret-reader; do
                        $admin put-policy --caller $caller --cluster-wide --template $template
@@ -88,6 +89,7 @@ fn revocation_is_called_effective_only_when_no_node_honors_the_old_access() -> a
             clients.extend([
                 cluster.client_at("by-certificate", node)?,
                 cluster.client_at("by-deny", node)?,
+                cluster.client_at("by-name", node)?,
             ]);
             clients.extend(with_token.at(&address));
         }

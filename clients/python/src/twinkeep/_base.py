@@ -23,6 +23,7 @@ from ._renewal import Renewal
 from ._request import Kind, Request, prepare
 from ._router import Router
 from ._runtime import Runtime, Settings, wait
+from ._sign_in import CALL_TIMEOUT_S, SignIn
 from .errors import ConfigError, InvalidArgument
 
 TIMEOUT_MAX_S = 86_400
@@ -55,7 +56,7 @@ class Base:
             certificate: PEM file with the caller's certificate.
             private_key: PEM file with that certificate's key.
             token: A bearer token or JWT, instead of a certificate.
-            token_file: A file with such a token.
+            token_file: A file with such a token, or the `*.sign-in` file from `twinkeep login ADDRESS`.
             login: An AppRole or a JWT file with which the client keeps itself signed in.
             renew_certificate: Whether to renew the certificate and replace its file.
             instance: The instance, by name or id, for aliases, secrets and new keys that name none.
@@ -67,7 +68,10 @@ class Base:
         listed = endpoints.split(",") if isinstance(endpoints, str) else endpoints
         if login is not None and not isinstance(login, Login):
             raise ConfigError("login must be a twinkeep.Login")
-        credentials = Credentials(root, certificate, private_key, token, token_file, login is not None)
+        source: Login | SignIn | None = login
+        if login is None and (source := SignIn.of(token_file)):
+            token_file, timeout = None, CALL_TIMEOUT_S if timeout is None else timeout
+        credentials = Credentials(root, certificate, private_key, token, token_file, source is not None)
         if not 1 <= len(parsed := [Endpoint.parse(text) for text in listed]) <= NODES_MAX:
             raise ConfigError(f"endpoints must list 1 to {NODES_MAX} addresses")
         renewal = None
@@ -78,7 +82,7 @@ class Base:
         if instance is not None:
             _instance.check("instance", instance)
         fence = Fence(None if memory_file is None else as_path("memory_file", memory_file))
-        self._settings = Settings(parsed, credentials, fence, login, renewal, instance, zone, discover)
+        self._settings = Settings(parsed, credentials, fence, source, renewal, instance, zone, discover)
         self._runtimes: PerProcess[Runtime] = PerProcess(partial(Runtime, self._settings))
         self._timeout = _check_timeout(timeout)
         weakref.finalize(self, _on_collected, self._runtimes)

@@ -17,6 +17,7 @@ from ._renewal import Renewal
 from ._request import Kind, Request, prepare
 from ._router import Router
 from ._session import Session
+from ._sign_in import SignIn
 
 
 @dataclass
@@ -24,7 +25,7 @@ class Settings:
     endpoints: list[Endpoint]
     credentials: Credentials
     fence: Fence
-    login: Login | None
+    login: Login | SignIn | None
     renewal: Renewal | None
     instance: str | None
     zone: str | None

@@ -15,6 +15,7 @@ from . import _fork, errors
 from ._credentials import Metadata, authorization
 from ._login import Login
 from ._node import log
+from ._sign_in import SignIn
 
 # Makes a call with a method's name, the request's fields, metadata and a timeout.
 Send = Callable[[str, dict[str, Any], Metadata, float], Any]
@@ -38,7 +39,7 @@ class _Token:
 
 
 class Session:
-    def __init__(self, login: Login, parent: "Session | None") -> None:
+    def __init__(self, login: Login | SignIn, parent: "Session | None") -> None:
         """A forked child starts with its parent's token, so that it spends no use of the secret id."""
         self.error: errors.Error | None = None
         """Why the last attempt failed."""
@@ -107,7 +108,7 @@ class Session:
 
     def _renew(self, send: Send) -> _Token | None:
         """Returns the token if its expiry was extended."""
-        token = self._token
+        token = None if isinstance(self._login, SignIn) else self._token
         if not token or ((left := token.expires - time.monotonic()) <= 0 and not self._may_be_renewed):
             return None
         try:
@@ -128,6 +129,9 @@ class Session:
         return _Token(token.metadata, expires, details.expires_unix_ms)
 
     def _sign_in(self, send: Send) -> _Token:
+        if isinstance(self._login, SignIn):
+            text, seconds = self._login.token()
+            return _Token(authorization("the sign-in", text), time.monotonic() + seconds, 0)
         response = send("LoginService.Login", self._login._read(), (), TIMEOUT_S)
         details = response.details
         log.info("signed in as %s with token %s", details.caller, details.id)

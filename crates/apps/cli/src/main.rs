@@ -93,10 +93,16 @@ enum Command {
     Status,
     /// Show your caller name, roles and policies. The same as `access whoami`.
     Whoami,
-    /// Sign in with an AppRole or a JWT, and store the token in the context.
+    /// Sign in at your identity provider, or with an AppRole or a JWT.
+    ///
+    /// `twinkeep login ADDRESS --root FILE` opens a browser, or prints a device code on a host
+    /// without one. It creates a context, which stays signed in. With --role-id or --role, it
+    /// stores a login role's token in the current context.
     Login(access::login::Login),
-    /// Revoke the token of your login, and its child tokens.
+    /// Sign out: revoke your refresh token, or a login role's token and its children.
     Logout,
+    /// Print a current token of the context, such as for $VAULT_TOKEN.
+    Token,
     /// Create and manage keys.
     #[command(subcommand)]
     Key(key::Key),
@@ -224,6 +230,7 @@ async fn run(invocation: &Invocation) -> anyhow::Result<Outcome> {
         Command::Status => return cluster::Cluster::STATUS.run(context).await,
         Command::Login(login) => login.run(context).await?,
         Command::Logout => access::login::logout(context).await?,
+        Command::Token => Box::pin(access::sign_in::token(context)).await?,
         Command::Whoami => access::Access::WHOAMI.run(context).await?,
         Command::Key(command) => command.run(context).await?,
         Command::Alias(command) => command.run(context).await?,

@@ -145,6 +145,10 @@ impl Console {
                                 .await;
                         Ok(Reply::Done(next, Box::new(notice)))
                     }
+                    Ok(Reply::Page(mut page)) => {
+                        page.add_display_names(client).await;
+                        Ok(Reply::Page(page))
+                    }
                     reply => reply.map_err(|problem| request.located(problem)),
                 }
             }

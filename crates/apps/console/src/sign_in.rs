@@ -16,7 +16,7 @@ use crate::guard::{self, Response};
 use crate::input::Input;
 use crate::problem::{Problem, Result};
 use crate::session::{Connection, LIFETIME, Login, Session};
-use crate::sso::{self, Attempt, Provider};
+use crate::sso::{self, Provider};
 use crate::view::sentence;
 use crate::{Console, Mode};
 
@@ -140,7 +140,7 @@ impl Console {
         Ok(redirect(
             parts,
             url.as_str(),
-            Some(&attempt_cookie(&value, Attempt::LIFETIME.as_secs())),
+            Some(&attempt_cookie(&value, sso::attempt::LIFETIME.as_secs())),
         ))
     }
 

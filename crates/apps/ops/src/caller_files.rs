@@ -130,7 +130,8 @@ impl CallerFiles<'_> {
 pub fn builder(config: Config) -> Builder {
     // The command line applies the instance, because flags can override it. A command is over
     // before the topology could tell it anything.
-    Config { instance: None, ..config }.builder().follow_topology(false)
+    let builder = Config { instance: None, ..config }.builder().follow_topology(false);
+    builder.token_program(std::env::current_exe().unwrap_or_else(|_| "twinkeep".into()))
 }
 
 /// Says why there is no client. A certificate that is not valid now would be refused by every node,

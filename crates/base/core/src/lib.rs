@@ -67,6 +67,7 @@ pub mod namesakes;
 pub mod network;
 pub mod outcome;
 mod pattern;
+pub mod people;
 pub mod policy;
 pub mod rate_limit;
 pub mod record;

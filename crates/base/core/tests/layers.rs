@@ -58,6 +58,7 @@ fn imports_point_to_lower_layers() {
         "mount",
         "namesakes",
         "network",
+        "people",
         "policy",
         "rate_limit",
         "replication",

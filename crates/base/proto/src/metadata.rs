@@ -13,3 +13,6 @@ pub const NOT_DONE: &str = "x-twinkeep-not-done";
 pub const PUSHBACK_MS: &str = "grpc-retry-pushback-ms";
 /// The request's id, on every answer.
 pub const REQUEST_ID: &str = "x-twinkeep-request-id";
+/// An encoded `JwtIssuer` at which people can sign in, on the refusal of a `GetCallerIdentity`
+/// without a credential. It can be repeated.
+pub const SIGN_IN: &str = "x-twinkeep-sign-in-bin";

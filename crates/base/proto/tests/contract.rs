@@ -127,6 +127,9 @@ fn outside_batches_no_two_calls_share_a_permission() {
     // callers. ReportAgent, like GetCallerIdentity, is open to every caller.
     let reads = ["ValidatePolicy", "ListResourceAccess", "ReportAgent"];
     let single = single.filter(|one| !reads.contains(&one.name));
+    // People are listed like credentials. The other two show what the caller's own access reaches.
+    let of_people = ["ListPeople", "ListDisplayNames", "ListUsableResources"];
+    let single = single.filter(|one| !of_people.contains(&one.name));
     for method in single.filter(|method| !shares(method.name)) {
         assert_eq!(seen.insert(method.permission as i32, method.name), None, "{}", method.name);
     }

@@ -80,6 +80,7 @@ fn groups_keep_their_bytes() {
         groups_claim: Some("groups".into()),
         display_claim: Some("email".into()),
         audit_claims: vec!["run_id".into()],
+        login_client: None,
     };
     let command = CredentialChange::SetIssuer(name("sso"), Some(issuer), None).into();
     let groups =
@@ -87,6 +88,80 @@ fn groups_keep_their_bytes() {
     let proposal = Proposal { groups, ..Proposal::new(Some(caller()), command) };
     assert_eq!(proposal.min_version().0, 27);
     check("groups", &(Binding::empty(group), proposal));
+}
+
+#[test]
+fn login_client_keeps_its_bytes() {
+    use twinkeep_core::credential::{JwtIssuer, KeySource, LoginClient};
+
+    let client =
+        LoginClient { client_id: "c".into(), scopes: vec!["s".into()], public_secret: "p".into() };
+    let issuer = JwtIssuer {
+        issuer: "i".into(),
+        audiences: Vec::new(),
+        keys: KeySource::Discovery,
+        ca_pem: String::new(),
+        rules: Vec::new(),
+        added_keys: Vec::new(),
+        groups_claim: None,
+        display_claim: None,
+        audit_claims: Vec::new(),
+        login_client: Some(client.into()),
+    };
+    let command = CredentialChange::SetIssuer(name("sso"), Some(issuer), None).into();
+    let proposal = Proposal::new(Some(caller()), command);
+    assert_eq!(proposal.min_version().0, 27);
+    check("login_client", &proposal);
+}
+
+#[test]
+fn offboarding_keeps_its_bytes() {
+    use twinkeep_core::credential::{AnyCredential, CredentialId, Link, Offboarding, Serial};
+
+    let subject = Some((name("sso"), "ann".to_owned()));
+    let revoked = vec![
+        AnyCredential::Recorded(CredentialId::Certificate(Serial([1; 16]))),
+        AnyCredential::AccessKey(name(&"A".repeat(20))),
+    ];
+    let proposals = [
+        CredentialChange::Offboard(caller(), subject.clone()),
+        CredentialChange::Reinstate(caller(), 1),
+        CredentialChange::RevokeEach(revoked),
+    ]
+    .map(|change| Proposal::new(Some(caller()), change.into()));
+    assert!(proposals.iter().all(|proposal| proposal.min_version().0 == 27));
+    let holder = twinkeep_core::login::JwtHolder {
+        subject: "ann".into(),
+        display_name: Some("Ann".into()),
+        names: vec![caller()],
+        rules: 7,
+    };
+    let (name, by) = (caller(), caller());
+    let record = Offboarding {
+        name,
+        subject,
+        by,
+        at_ms: 1,
+        reinstated_ms: Some(2),
+        link: Link::Subject(caller()),
+    };
+    check("offboarding", &(proposals.to_vec(), record, holder));
+}
+
+#[test]
+fn people_keep_their_bytes() {
+    let person = twinkeep_core::people::Person {
+        subject_name: Some(caller()),
+        caller: caller(),
+        issuer: name("sso"),
+        display_name: "Ann".into(),
+        groups: vec!["/Eng".into()],
+        has_unknown_groups: true,
+        day: 20_000,
+    };
+    let proposal = Proposal::new(None, Command::RecordPeople(vec![person]));
+    assert_eq!(proposal.min_version().0, 27);
+    check("people", &proposal);
 }
 
 #[test]
@@ -166,6 +241,7 @@ fn login_delegation_keeps_its_bytes() {
         groups_claim: None,
         display_claim: None,
         audit_claims: Vec::new(),
+        login_client: None,
     };
     let resource: ResourcePattern = name("login-role/approle/*");
     check("login-delegation", &(deleted, issuer, resource));
@@ -1410,6 +1486,7 @@ fn secrets_policies_and_credentials() {
         groups_claim: None,
         display_claim: None,
         audit_claims: Vec::new(),
+        login_client: None,
         rules: vec![Rule {
             claims: vec![("sub".into(), Glob::new("*"))],
             caller: "c".into(),
@@ -2219,6 +2296,7 @@ fn logins_keep_their_encoding() {
         cidrs: cidrs(),
         description: Default::default(),
         needed_ms: 12,
+        created_by: None,
     };
     let own = Link { id, expires_ms: 13 };
     let claims = |source| Claims {
@@ -2229,6 +2307,7 @@ fn logins_keep_their_encoding() {
         max_ms: Some(15),
         parents: vec![own],
         aws_session: None,
+        holder: None,
     };
     let login = |via| claims(Source::Role { key: key.clone(), version: (id, expected), via });
     let commands = [

@@ -234,6 +234,10 @@ impl Config {
             builder = builder.root_file(root);
         }
         if let Some(path) = self.token_file {
+            if super::is_sign_in(&path) {
+                // The first call may have to wait for the identity provider.
+                builder = builder.crypto_deadline(crate::call::CONTROL_LIMIT);
+            }
             builder = builder.token_file(path);
         }
         if let (Some(certificate), Some(key)) = (self.certificate, self.private_key) {

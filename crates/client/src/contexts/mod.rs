@@ -29,6 +29,8 @@ pub use self::file::{Config, Endpoint};
 #[doc(hidden)]
 pub use self::file::{DEFAULT, DEV, File, check_name, parse_instance};
 use crate::builder::Builder;
+#[doc(hidden)]
+pub use crate::credentials::{SIGN_IN_EXTENSION, is_sign_in};
 
 /// Why a context cannot be loaded.
 #[derive(Debug, thiserror::Error)]

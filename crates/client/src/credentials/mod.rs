@@ -6,6 +6,7 @@
 mod login;
 mod renewal;
 mod session;
+mod sign_in;
 mod token;
 
 use std::error::Error;
@@ -23,7 +24,9 @@ use zeroize::Zeroizing;
 pub use self::login::Login;
 pub use self::renewal::preferred_certificate;
 pub(crate) use self::renewal::{Renewal, choose_certificate};
-pub(crate) use self::session::Session;
+pub(crate) use self::session::{Session, Source};
+pub(crate) use self::sign_in::TokenCommand;
+pub use self::sign_in::{SIGN_IN_EXTENSION, is_sign_in};
 pub(crate) use self::token::{Token, TokenSource};
 use crate::builder::now_unix;
 use crate::client::{Client, Shared};

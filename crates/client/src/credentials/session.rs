@@ -12,7 +12,7 @@ use tonic::codegen::http::HeaderValue;
 use twinkeep_proto::v1;
 use zeroize::Zeroizing;
 
-use super::{Credentials, Login, token};
+use super::{Credentials, Login, TokenCommand, token};
 use crate::builder::now_unix;
 use crate::client::{Client, Shared};
 use crate::error::{Error, Outcome};
@@ -29,8 +29,14 @@ const SPREAD: Duration = Duration::from_millis(250);
 /// How often the task looks for a jump of the wall clock, and the smallest jump that counts.
 const CLOCK_CHECK: Duration = Duration::from_secs(2);
 
+/// Where a session gets its tokens.
+pub(crate) enum Source {
+    Login(Login),
+    Command(TokenCommand),
+}
+
 pub(crate) struct Session {
-    login: Login,
+    source: Source,
     state: watch::Sender<State>,
 }
 
@@ -78,10 +84,10 @@ impl State {
 }
 
 impl Session {
-    pub(crate) fn new(login: Login) -> Self {
+    pub(crate) fn new(source: Source) -> Self {
         let not_before = Instant::now();
         let state = State { token: None, error: None, due: None, not_before, backoff: PAUSE_MIN };
-        Self { login, state: watch::Sender::new(state) }
+        Self { source, state: watch::Sender::new(state) }
     }
 
     pub(crate) fn has_token(&self) -> bool {
@@ -160,9 +166,12 @@ impl Session {
             self.until_due().await;
             let Some(shared) = shared.upgrade() else { return };
             let client = Client::new(shared).any_state().without_login();
-            let result = match self.renew(&client).await {
-                Some(token) => Ok(token),
-                None => self.sign_in(&client).await,
+            let result = match &self.source {
+                Source::Login(login) => match self.renew(&client).await {
+                    Some(token) => Ok(token),
+                    None => Self::sign_in(login, &client).await,
+                },
+                Source::Command(command) => self.ask(command).await,
             };
             let Credentials { label, logins, .. } = &client.shared.credentials;
             match result {
@@ -223,9 +232,23 @@ impl Session {
         Some(Issued { expires: extended.unwrap_or(latest).min(latest), expires_unix_ms, ..token })
     }
 
-    async fn sign_in(&self, client: &Client) -> Result<Issued, Error> {
-        let request =
-            self.login.request().map_err(|problem| Error::Unauthenticated(problem.into()))?;
+    async fn ask(&self, command: &TokenCommand) -> Result<Issued, Error> {
+        let printed = command.run().await?;
+        let (text, now) = (Zeroizing::new(printed.token), Instant::now());
+        let header = token::header(&text).ok_or_else(|| {
+            Error::Unauthenticated("the ID token is over 16 KiB, or is not a JWT".into())
+        })?;
+        Ok(Issued {
+            text: Arc::new(text),
+            header,
+            in_use_since: self.state.borrow().token.as_ref().map_or(now, |old| old.in_use_since),
+            expires: now + Duration::from_secs(printed.expires_in_s.into()),
+            expires_unix_ms: 0,
+        })
+    }
+
+    async fn sign_in(login: &Login, client: &Client) -> Result<Issued, Error> {
+        let request = login.request().map_err(|problem| Error::Unauthenticated(problem.into()))?;
         // `Client::login` is never repeated, so a silent node would fail the waiting calls.
         let client = client.with_deadline(TIMEOUT);
         let response = client.control(|_| Safety::Repeatable, request, v1::method::LOGIN.path);
@@ -273,7 +296,7 @@ mod tests {
     use super::*;
 
     fn session_with_token(left: Duration) -> Session {
-        let (session, now) = (Session::new(Login::default()), Instant::now());
+        let (session, now) = (Session::new(Source::Login(Login::default())), Instant::now());
         let token = Issued {
             text: Arc::default(),
             header: HeaderValue::from_static(""),

@@ -1,12 +1,16 @@
 //! Gives every request with a known credential an audit record. [`serve`] wraps all routes, and
 //! records each request that made no call, whichever front end responded to it.
 
+use std::error::Error;
+use std::io;
 use std::sync::Arc;
 
+use axum::body::Body;
 use axum::extract::Request;
 use axum::response::Response;
 use http::request::Parts;
 use http::{Extensions, HeaderValue, StatusCode};
+use http_body_util::BodyExt as _;
 use tonic::Code;
 use twinkeep_api::Operations;
 use twinkeep_pipeline::{Credentials, FrontEnd, Peer, Principal, RequestAudit, RequestNotes};
@@ -33,12 +37,24 @@ pub(crate) async fn serve<F: Future<Output = Response>>(
     let audit = Arc::new(RequestAudit::new(FrontEnd::Https, credentials(&request)));
     request.extensions_mut().insert(Arc::clone(&audit));
     let _on_disconnect = OnDisconnect(operations, &audit);
-    let response = front_end(request).await;
+    let watched = Arc::clone(&audit);
+    let on_error = move |error: axum::Error| {
+        watched.note(|notes| notes.is_abandoned = !is_malformed(&error));
+        error
+    };
+    let response = front_end(request.map(|body| Body::new(body.map_err(on_error)))).await;
     if !audit.is_settled() {
         let code = audit.note(|notes| outcome(response.status(), notes));
         Box::pin(operations.gate().audit_request(&audit, code)).await;
     }
     response
+}
+
+/// Tells whether a body failed because of its HTTP/1.1 framing. That client gets a response.
+fn is_malformed(error: &(dyn Error + 'static)) -> bool {
+    let causes = std::iter::successors(Some(error), |cause| (*cause).source());
+    let mut kinds = causes.filter_map(|cause| cause.downcast_ref().map(io::Error::kind));
+    kinds.any(|kind| matches!(kind, io::ErrorKind::InvalidInput | io::ErrorKind::InvalidData))
 }
 
 /// A client can learn whether its token is accepted without finishing its request: only then does
@@ -86,6 +102,7 @@ pub(crate) fn access_key_param(form: &[u8]) -> Option<String> {
 
 fn outcome(status: StatusCode, notes: &RequestNotes) -> Code {
     match status.as_u16() {
+        _ if notes.is_abandoned => Code::Cancelled,
         ..=399 => Code::Ok,
         401 => Code::Unauthenticated,
         403 => Code::PermissionDenied,

@@ -146,6 +146,7 @@ mod tests {
             leader: None,
             retry_after: None,
             is_permanent_limit: false,
+            sign_in: Vec::new(),
             not_done,
         };
         let no_leader = failure(ErrorReason::NoLeader, true);

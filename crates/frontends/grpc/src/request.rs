@@ -82,7 +82,10 @@ pub(crate) async fn single<T: Decode>(
             });
         }
     });
-    let message = reading.await?;
+    let message = reading.await.map_err(|status| match reader.is_abandoned {
+        true => Status::cancelled("the client left before its request was complete"),
+        false => status,
+    })?;
     let Reader { body, mut read, .. } = reader;
     drop(body);
     account.room().await;
@@ -189,6 +192,8 @@ struct Reader<B> {
     large: Option<Box<LargeMessage>>,
     /// The bytes that have been taken from the body, and not released.
     read: Charge,
+    /// Whether the stream was reset or the connection broke.
+    is_abandoned: bool,
 }
 
 /// An incomplete message that needs a reservation. Its stream is not read until it has one.
@@ -199,7 +204,8 @@ struct LargeMessage {
 
 impl<B> Reader<B> {
     fn new(body: B, account: &Arc<Account>) -> Self {
-        Self { body, frames: Deframer::default(), large: None, read: account.charge(0) }
+        let (frames, read) = (Deframer::default(), account.charge(0));
+        Self { body, frames, large: None, read, is_abandoned: false }
     }
 
     fn release(&mut self) {
@@ -242,6 +248,7 @@ impl<B: Body<Data = Bytes, Error: Into<StdError>> + Unpin> Reader<B> {
                     self.frames.push(chunk);
                 }
                 (Poll::Ready(Some(Err(error))), _) => {
+                    self.is_abandoned = true;
                     let status = Status::from_error(error.into());
                     return Poll::Ready((status.code() != Code::Cancelled).then_some(Err(status)));
                 }

@@ -50,6 +50,10 @@ pub(crate) fn status(failure: Failure) -> Status {
     if failure.not_done {
         headers.insert(metadata::NOT_DONE, MetadataValue::from_static("1"));
     }
+    for issuer in &failure.sign_in {
+        let encoded = prost::Message::encode_to_vec(issuer);
+        headers.append_bin(metadata::SIGN_IN, MetadataValue::from_bytes(&encoded));
+    }
     status
 }
 

@@ -3,6 +3,8 @@
 //! A tail reads the files; it takes no lock that the writer takes and holds nothing for it. It
 //! shows what is on the disk, and nothing that a crash could take back.
 
+mod reverse;
+
 use std::fs::File;
 use std::io;
 use std::ops::Range;
@@ -11,13 +13,14 @@ use std::sync::Arc;
 
 use tokio::sync::watch;
 
+pub use self::reverse::Reverse;
 use crate::compressed::{self, Block};
 use crate::directory::Stored;
 use crate::filter::Filter;
 use crate::frame::{self, Parsed};
 use crate::log::Shared;
 use crate::queue::Progress;
-use crate::record::{Entry, InvalidRecord, RECORD_BYTES_MAX, Record};
+use crate::record::{self, Entry, InvalidRecord, RECORD_BYTES_MAX, Record};
 use crate::segment::{self, Header};
 
 /// Most records that one [`Tail::read`] returns.
@@ -60,6 +63,7 @@ pub struct Tail {
     shared: Arc<Shared>,
     progress: watch::Receiver<Progress>,
     next_sequence: u64,
+    resumed_at: u64,
     place: Option<Position>,
     window: Vec<u8>,
 }
@@ -77,13 +81,34 @@ impl Tail {
     pub(crate) fn new(shared: Arc<Shared>, from_sequence: u64) -> Self {
         let progress = shared.queue.watch();
         let next_sequence = from_sequence.max(1);
-        Self { shared, progress, next_sequence, place: None, window: Vec::new() }
+        Self { shared, progress, next_sequence, resumed_at: 1, place: None, window: Vec::new() }
     }
 
     /// Returns the sequence of the next record.
     #[must_use]
     pub const fn next_sequence(&self) -> u64 {
         self.next_sequence
+    }
+
+    /// Returns the sequence after the newest deleted record that this tail has skipped, or 1.
+    #[must_use]
+    pub const fn resumed_at(&self) -> u64 {
+        self.resumed_at
+    }
+
+    /// Returns the sequence that follows the newest deleted segment, or 1.
+    ///
+    /// # Errors
+    /// When the directory or that segment cannot be read.
+    pub fn unbroken_from(&self) -> Result<u64, TailError> {
+        loop {
+            let segments = self.segments()?;
+            let newest_run = segments.chunk_by(|one, next| one + 1 == *next).next_back();
+            match self.open(newest_run.ok_or_else(|| self.damaged())?[0]) {
+                Err(error) if self.is_pruned(&error)? => {}
+                opened => return opened.map(|(_, header)| header.first_sequence),
+            }
+        }
     }
 
     /// Waits until there are records to read. `false` if the log ended and no more will come.
@@ -127,17 +152,9 @@ impl Tail {
     /// As [`Self::read`].
     pub fn search(&mut self, filter: &Filter, until: u64) -> Result<Vec<Record>, TailError> {
         let head = self.shared.queue.progress().head.sequence.min(until);
-        let (needle, mut records) = (filter.needle(), Vec::new());
+        let mut records = Vec::new();
         if self.next_sequence <= head {
-            self.step(head, &filter.time, &mut |sequence, bytes| {
-                if needle.find(bytes).is_some() {
-                    let record = decode(sequence, bytes)?;
-                    if matches!(&record.entry, Entry::Call(call) if filter.matches(call)) {
-                        records.push(record);
-                    }
-                }
-                Ok(true)
-            })?;
+            self.step(head, &filter.time, &mut collect_matches(filter, &mut records))?;
         }
         Ok(records)
     }
@@ -165,25 +182,41 @@ impl Tail {
         let stepped = match self.place.take() {
             None => self.find_segment(),
             Some(mut place) => {
-                let found = match place.stored.is_compressed {
-                    true => self.read_block(&mut place, head, time, visit),
-                    false => self.read_window(&mut place, head, visit),
-                };
+                let found = self.read_part(&mut place, head, time, visit);
                 found.and_then(|found| if found { Ok(place) } else { self.next_segment(&place) })
             }
         };
         match stepped {
             Ok(place) => self.place = Some(place),
             // Pruned since it was listed: the next step looks again.
-            Err(TailError::Io { segment, source })
-                if source.kind() == io::ErrorKind::NotFound
-                    && self.segments()?.first().is_some_and(|first| *first > segment) => {}
+            Err(error) if self.is_pruned(&error)? => {}
             Err(error) => {
                 self.next_sequence = before;
                 return Err(error);
             }
         }
         Ok(())
+    }
+
+    /// Tells whether a segment could not be opened because it was pruned after it was listed.
+    fn is_pruned(&self, error: &TailError) -> Result<bool, TailError> {
+        let TailError::Io { segment, source } = error else { return Ok(false) };
+        Ok(source.kind() == io::ErrorKind::NotFound
+            && self.segments()?.first().is_some_and(|first| first > segment))
+    }
+
+    /// Reads one block or window; `false` if the segment ends here.
+    fn read_part(
+        &mut self,
+        place: &mut Position,
+        head: u64,
+        time: &Range<u64>,
+        visit: Visitor<'_>,
+    ) -> Result<bool, TailError> {
+        match place.stored.is_compressed {
+            true => self.read_block(place, head, time, visit),
+            false => self.read_window(place, head, visit),
+        }
     }
 
     /// Reads one window of frames; `false` if the segment ends here.
@@ -284,7 +317,7 @@ impl Tail {
             if !follows_gap {
                 return Err(self.damaged());
             }
-            self.next_sequence = header.first_sequence;
+            (self.next_sequence, self.resumed_at) = (header.first_sequence, header.first_sequence);
         }
         Ok(Position { stored, segment, offset: segment::HEADER_BYTES as u64 })
     }
@@ -312,6 +345,25 @@ impl Tail {
             }
             Err(source) => Err(TailError::Io { segment, source }),
         }
+    }
+}
+
+/// Returns a visitor that adds the matching calls to `records`.
+fn collect_matches(
+    filter: &Filter,
+    records: &mut Vec<Record>,
+) -> impl FnMut(u64, &[u8]) -> Result<bool, TailError> {
+    let needle = filter.needle();
+    move |sequence, bytes| {
+        if needle.find(bytes).is_some()
+            && record::time_of(bytes).is_none_or(|time| filter.time.contains(&time))
+        {
+            let record = decode(sequence, bytes)?;
+            if matches!(&record.entry, Entry::Call(call) if filter.matches(call)) {
+                records.push(record);
+            }
+        }
+        Ok(true)
     }
 }
 

@@ -24,7 +24,7 @@ use crate::read_only;
 use crate::url::{BucketUrl, Remote};
 
 /// Largest object that is read.
-const OBJECT_BYTES_MAX: usize = 16 << 20;
+pub(crate) const OBJECT_BYTES_MAX: usize = 16 << 20;
 /// Largest response to a write.
 const RESPONSE_BYTES_MAX: usize = 64 << 10;
 /// Longest time of one request.

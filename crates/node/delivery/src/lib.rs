@@ -9,13 +9,15 @@
 //! files and its signed manifest are on disk, so every retry writes the same bytes under the same
 //! name.
 //!
-//! [`verify()`] and [`Search`] read a bucket without a cluster. [`snapshots`] and [`log`] store
-//! backups in the same kinds of bucket.
+//! [`verify()`] and [`Search`] read a bucket without a cluster. With [`GapSearch`], a node reads
+//! the records that the logs lack. [`snapshots`] and [`log`] store backups in the same kinds of
+//! bucket.
 
 mod access_json;
 mod acknowledgement;
 mod alibaba;
 mod bucket;
+mod gap_search;
 pub mod log;
 mod manifest;
 pub mod metrics;
@@ -37,6 +39,7 @@ mod tests;
 
 pub use self::acknowledgement::{Acknowledgement, LostNode, store_acknowledgement};
 pub use self::bucket::{Access, Bucket, BucketError};
+pub use self::gap_search::{GapQuery, GapSearch};
 pub use self::search::{Found, Search};
 pub use self::service::{Cluster, Delivery, Settings};
 pub use self::slot::Progress;

@@ -95,3 +95,8 @@ pub(crate) fn unix_ms(name: &str) -> Option<u64> {
     .ok()?;
     Some(u64::try_from(time.assume_utc().unix_timestamp()).ok()? * 1000)
 }
+
+/// Returns the node in a name.
+pub(crate) fn node(name: &str) -> Option<u64> {
+    name.rsplit('/').next()?.split('_').nth(1)?.strip_prefix("node-")?.parse().ok()
+}

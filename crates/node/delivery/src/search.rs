@@ -11,6 +11,7 @@ use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 use twinkeep_audit::Filter;
 use twinkeep_core::id::{ClusterId, InstanceId};
+use twinkeep_proto::v1;
 
 use crate::bucket::{Bucket, BucketError};
 use crate::name::{self, Kind};
@@ -48,6 +49,27 @@ pub struct Found {
     pub resources: Vec<String>,
     /// How many refused calls it summarizes, or 0.
     pub count: u64,
+}
+
+/// Leaves `code` at 0, because a bucket has only the outcome's name.
+impl From<Found> for v1::AuditRecord {
+    fn from(found: Found) -> Self {
+        Self {
+            json: found.json,
+            time_unix_ns: found.time_unix_ns,
+            node_id: found.node,
+            sequence: found.sequence,
+            request_id: found.request,
+            instance_id: found.instance.map(|id| id.to_string()).unwrap_or_default(),
+            caller: found.caller,
+            operation: found.operation,
+            outcome: found.outcome,
+            client_trace: found.client_trace,
+            resources: found.resources,
+            count: found.count,
+            code: 0,
+        }
+    }
 }
 
 #[derive(Default, Deserialize)]
@@ -95,17 +117,39 @@ struct Open {
     lines: BufReader<MultiGzDecoder<Cursor<Bytes>>>,
 }
 
-/// Yields the matches of all objects by time. Only objects that overlap in time are in memory
-/// together.
-pub struct Search<'a> {
-    bucket: &'a Bucket,
+/// An object of records.
+pub(crate) struct Unread {
+    /// The time in its name.
+    pub(crate) unix_ms: u64,
+    pub(crate) name: String,
+    pub(crate) bytes: u64,
+    /// The hash from its manifest, if that was read.
+    pub(crate) sha256: Option<String>,
+}
+
+impl Unread {
+    pub(crate) async fn download(&self, bucket: &Bucket) -> Result<Bytes, BucketError> {
+        bucket.checked(&self.name).await?;
+        bucket.get(&self.name, self.bytes).await?.ok_or_else(|| damaged(&self.name))
+    }
+}
+
+/// Yields the matches of objects by time, without I/O. Only objects that overlap in time are in
+/// memory together.
+pub(crate) struct Merge {
     filter: Filter,
     /// Text that every matching line contains.
     needle: Finder<'static>,
-    /// Time, name and size of the objects still to open, latest first.
-    waiting: Vec<(u64, String, u64)>,
+    /// The objects still to open, latest first.
+    waiting: Vec<Unread>,
     /// The next match of each open object, by time, node, sequence and object.
     open: BTreeMap<(u64, u64, u64, usize), (Found, Open)>,
+}
+
+/// Yields the matches of a whole bucket by time.
+pub struct Search<'a> {
+    bucket: &'a Bucket,
+    merge: Merge,
 }
 
 impl<'a> Search<'a> {
@@ -114,7 +158,6 @@ impl<'a> Search<'a> {
     /// # Errors
     /// When the bucket cannot be listed, or holds no audit records.
     pub async fn start(bucket: &'a Bucket, filter: Filter) -> Result<Self, BucketError> {
-        let (since_ms, until_ms) = (filter.time.start / 1_000_000, filter.time.end / 1_000_000);
         let scopes = bucket.scopes().await?;
         if scopes.is_empty() {
             return Err(BucketError(
@@ -129,32 +172,18 @@ impl<'a> Search<'a> {
                 |wanted: &Vec<InstanceId>| scope.parse().is_ok_and(|id| wanted.contains(&id));
             if scope.parse::<ClusterId>().is_ok() || filter.instances.as_ref().is_none_or(is_wanted)
             {
-                for (name, size) in bucket.list(&Kind::Records.folder(&scope)).await? {
-                    // An object holds the records of one day.
-                    let may_match = |ms: &u64| {
-                        ms / DAY_MS >= since_ms / DAY_MS
-                            && ms.saturating_sub(DISORDER_MS) < until_ms
-                    };
-                    waiting
-                        .extend(name::unix_ms(&name).filter(may_match).map(|ms| (ms, name, size)));
+                for (name, bytes) in bucket.list(&Kind::Records.folder(&scope)).await? {
+                    let unix_ms = name::unix_ms(&name);
+                    waiting.extend(unix_ms.map(|unix_ms| Unread {
+                        unix_ms,
+                        name,
+                        bytes,
+                        sha256: None,
+                    }));
                 }
             }
         }
-        waiting.sort_unstable_by(|one, other| other.cmp(one));
-        let needles = [
-            filter.request.map(|id| id.to_string()),
-            filter.key.map(|id| id.to_string()),
-            filter.secret.as_ref().map(ToString::to_string),
-            filter.caller.clone(),
-        ];
-        let needle = needles.into_iter().flatten().next().unwrap_or_default();
-        Ok(Self {
-            bucket,
-            needle: Finder::new(&needle).into_owned(),
-            filter,
-            waiting,
-            open: BTreeMap::new(),
-        })
+        Ok(Self { bucket, merge: Merge::new(filter, waiting) })
     }
 
     /// Returns the next match; `None` at the end.
@@ -162,16 +191,49 @@ impl<'a> Search<'a> {
     /// # Errors
     /// When an object cannot be read. The search can go on without it.
     pub async fn next(&mut self) -> Result<Option<Found>, BucketError> {
-        loop {
-            let next_ms =
-                self.open.first_key_value().map_or(u64::MAX, |((ns, ..), _)| ns / 1_000_000);
-            let Some((_, name, size)) = self.waiting.pop_if(|(ms, ..)| *ms <= next_ms) else {
-                break;
-            };
-            let bytes = self.bucket.get(&name, size).await?.ok_or_else(|| damaged(&name))?;
-            let lines = BufReader::with_capacity(64 << 10, MultiGzDecoder::new(Cursor::new(bytes)));
-            self.advance(Open { name, lines }, self.waiting.len())?;
+        while let Some(object) = self.merge.take_due() {
+            let bytes = object.download(self.bucket).await?;
+            self.merge.add(object, bytes)?;
         }
+        self.merge.pop()
+    }
+}
+
+impl Merge {
+    pub(crate) fn new(filter: Filter, mut waiting: Vec<Unread>) -> Self {
+        let (since_ms, until_ms) = (filter.time.start / 1_000_000, filter.time.end / 1_000_000);
+        // An object holds the records of one day.
+        waiting.retain(|Unread { unix_ms, .. }| {
+            unix_ms / DAY_MS >= since_ms / DAY_MS && unix_ms.saturating_sub(DISORDER_MS) < until_ms
+        });
+        waiting.sort_unstable_by(|a, b| (b.unix_ms, &b.name).cmp(&(a.unix_ms, &a.name)));
+        let ids = [filter.request.map(|id| id.to_string()), filter.key.map(|id| id.to_string())];
+        let needle = ids.into_iter().flatten().next().or_else(|| filter.text_needle());
+        let needle = Finder::new(&needle.unwrap_or_default()).into_owned();
+        Self { filter, needle, waiting, open: BTreeMap::new() }
+    }
+
+    /// Tells whether an object must be added before the next match is known.
+    pub(crate) fn is_due(&self) -> bool {
+        let next_ms = self.open.first_key_value().map_or(u64::MAX, |((ns, ..), _)| ns / 1_000_000);
+        self.waiting.last().is_some_and(|object| object.unix_ms <= next_ms)
+    }
+
+    /// Returns the object that must be added next.
+    pub(crate) fn take_due(&mut self) -> Option<Unread> {
+        if self.is_due() { self.waiting.pop() } else { None }
+    }
+
+    pub(crate) fn add(&mut self, object: Unread, bytes: Bytes) -> Result<(), BucketError> {
+        if object.sha256.is_some_and(|signed| signed != name::sha256(&bytes)) {
+            return Err(damaged(&object.name));
+        }
+        let lines = BufReader::with_capacity(64 << 10, MultiGzDecoder::new(Cursor::new(bytes)));
+        self.advance(Open { name: object.name, lines }, self.waiting.len())
+    }
+
+    /// Returns the next match of the open objects.
+    pub(crate) fn pop(&mut self) -> Result<Option<Found>, BucketError> {
         let Some(((.., index), (found, open))) = self.open.pop_first() else { return Ok(None) };
         self.advance(open, index)?;
         Ok(Some(found))
@@ -203,7 +265,7 @@ impl<'a> Search<'a> {
     }
 }
 
-fn damaged(name: &str) -> BucketError {
+pub(crate) fn damaged(name: &str) -> BucketError {
     BucketError(format!("{name} is damaged; run `twinkeep audit verify --bucket`"))
 }
 

@@ -23,6 +23,7 @@ use twinkeep_core::record::RestoreRecord;
 use twinkeep_outbound::Guard;
 
 use crate::bucket::{Access, Bucket, BucketError, create_directory, text};
+use crate::gap_search::{GapQuery, GapSearch};
 use crate::name;
 use crate::slot::{Progress, Slot};
 use crate::spooler::Spooler;
@@ -311,6 +312,19 @@ impl Delivery {
         }
     }
 
+    /// Prepares a search of delivered records. It has not contacted the bucket yet.
+    ///
+    /// # Errors
+    /// If delivery has not been started.
+    pub fn search(&self, query: GapQuery) -> Result<GapSearch, BucketError> {
+        let (cluster, guard) = (self.log.identity().cluster, Arc::clone(&self.uploads.guard));
+        Ok(GapSearch::new(query, cluster, guard, self.runtime()?.clone()))
+    }
+
+    fn runtime(&self) -> Result<&Handle, BucketError> {
+        self.runtime.get().ok_or_else(|| text("this node does not deliver audit records"))
+    }
+
     /// Writes a test object. A directory is created if it is missing.
     ///
     /// # Errors
@@ -321,8 +335,7 @@ impl Delivery {
         scope: InstanceId,
         deadline: Instant,
     ) -> Result<(), BucketError> {
-        let runtime =
-            self.runtime.get().ok_or_else(|| text("this node does not deliver audit records"))?;
+        let runtime = self.runtime()?;
         let new = || Arc::new(Semaphore::new(TESTS_MAX));
         let permits = Arc::clone(self.tests.lock().entry(scope).or_insert_with(new));
         // Held until the write ends, which on a hung mount may be never.

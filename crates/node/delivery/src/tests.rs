@@ -1,5 +1,6 @@
 //! Whole deliveries from real logs to a directory.
 
+mod gaps;
 mod remote;
 mod restores;
 mod trails;

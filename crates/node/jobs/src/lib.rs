@@ -64,6 +64,7 @@ const JOBS: &[(&str, JobFn)] = &[
     ("grace-periods", |node| node.forget_grace_periods().boxed()),
     ("key-erasure", |node| node.follow_state().boxed()),
     ("key-usage", |node| node.report_usage().boxed()),
+    ("people", |node| node.record_people().boxed()),
     ("rewrap", |node| node.rewrap_records().boxed()),
     ("instances", |node| node.run_instance_tasks().boxed()),
     ("secret-deletion", |node| node.delete_secrets().boxed()),

@@ -295,6 +295,7 @@ pub(crate) const CASES: &[Case] = &[
         2,
         "only a token",
     ),
+    one("token", "--token-file {folder}/login-{n}").refuses("--as admin", 2, "twinkeep login"),
     one("logout", "--token-file {folder}/login-{n}").refuses("--as admin", 2, "only a token"),
     one("access login-role delete", "approle/{n} --instance {instance} --as admin").refuses(
         "approle/none --instance {instance} --as admin",
@@ -337,6 +338,8 @@ pub(crate) const CASES: &[Case] = &[
         4,
         "nowhere",
     ),
+    one("access people", "--search ann").refuses(AWAY, 5, LOOK),
+    one("access list-usable", "").refuses(AWAY, 5, LOOK),
     one("access whoami", "").refuses("--token-file {folder}/none", 1, "No such file"),
     one("access list-certificates", "app").refuses("App", 2, "a-z"),
     one("access renew-certificate", "--out {folder}/renewed-{n}").refuses(
@@ -357,6 +360,13 @@ pub(crate) const CASES: &[Case] = &[
         4,
         "list-tokens",
     ),
+    one("access offboard", "leaver --unknown --as admin").refuses(
+        "nobody --as admin",
+        4,
+        "--unknown",
+    ),
+    one("access list-offboarded", "--as admin").refuses(AWAY, 5, LOOK),
+    one("access reinstate", "leaver --as admin").refuses("nobody --as admin", 4, "list-offboarded"),
     other("access put-jwt-issuer").refuses(
         "k8s --issuer i --audience a --kubernetes --jwks-file {message} --as admin",
         2,
@@ -560,11 +570,6 @@ pub(crate) const CASES: &[Case] = &[
         "No such file",
     ),
     one("audit tail", "--count 3").streams().refuses("--node 127.0.0.1:1 --timeout 1", 5, LOOK),
-    one("audit search", "--operation CreateKey --since 1h").streams().refuses(
-        "--outcome lost",
-        2,
-        "PERMISSION_DENIED",
-    ),
     one("audit enable", "--as admin --replace --bucket file://{buckets}/{n}").refuses(
         "--bucket s3://logs",
         2,
@@ -576,6 +581,10 @@ pub(crate) const CASES: &[Case] = &[
     one("instance audit status", "{instance}").refuses("none", 4, "twinkeep instance list"),
     one("audit destinations", "").refuses(AWAY, 5, LOOK),
     one("audit flush", "").refuses(AWAY, 5, LOOK),
+    // A search of the nodes is incomplete, because one was removed.
+    one("audit search", "--bucket file://{buckets}/{n} --operation DescribeAudit --outcome OK")
+        .streams()
+        .refuses("--outcome lost", 2, "PERMISSION_DENIED"),
     one("instance audit flush", "{instance}").refuses("none", 4, "twinkeep instance list"),
     one("audit disable", "--as admin").refuses("--discard-backlog", 2, "--yes"),
     one("instance audit disable", "{instance} --as admin").refuses(

@@ -1,6 +1,7 @@
 //! Audit delivery, search and retention, through the command line.
 
 mod directory;
+mod former_nodes;
 mod keys;
 mod retention;
 mod s3;

@@ -75,17 +75,17 @@ async fn slow_node_writes_ten_times_its_cap_and_stays_within_it() -> anyhow::Res
     }
     let verify = "twinkeep audit verify a1/data/audit --public-key audit.pem";
     ensure!(cluster.succeeds(verify)?.contains("were pruned"));
-    ensure!(
-        cluster
-            .shell("twinkeep audit search --operation Sign")?
-            .err
-            .contains("no longer have all records")
-    );
+    cluster.fails("twinkeep audit search --operation Sign", 5, "has deleted records")?;
     let delivered = cluster.succeeds(
         "twinkeep audit flush >&2; find buckets -name '*.gz' | xargs zcat | grep -c \
          '\"operation\":\"EncryptBatch\"'",
     )?;
     ensure!(delivered.trim() == calls.to_string(), "{delivered} of {calls}");
+    // The instance's destination has the calls that were pruned.
+    let searched = cluster.shell(
+        "twinkeep audit search --instance main --operation EncryptBatch | grep -c EncryptBatch",
+    )?;
+    ensure!(searched.out.trim() == calls.to_string(), "{searched:?} of {calls}");
     cluster.succeeds("twinkeep dev down; rm $(ls a1/data/audit/segment-* | head -1)")?;
     ensure!(cluster.shell(verify)?.out.contains("are missing"));
     Ok(())

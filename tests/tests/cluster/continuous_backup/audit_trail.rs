@@ -52,6 +52,9 @@ async fn deleting_the_trail_before_a_restore_fails_verification() -> anyhow::Res
         ensure!(!found.is_empty(), "the restore has no audit record");
         Ok(())
     })?;
+    let earlier = format!("{twinkeep} audit search --operation FlushAudit --output json");
+    let partial = cluster.fails(&earlier, 5, "before the restore")?;
+    ensure!(partial.out.contains(r#""node":2,"#), "{partial:?}");
     let report = verify(&cluster, "buckets/audit", "", 1)?;
     ensure!(report["lost_nodes"].as_array().is_some_and(|lost| lost.len() == 2), "{report}");
 

@@ -5,7 +5,7 @@ use clap::Command;
 /// A parent command, the subject of a heading, and the commands under that heading. Commands that
 /// are not listed appear under "Other commands".
 const GROUPS: &[(&str, &str, &str)] = &[
-    ("twinkeep", "Basic", "setup login logout status whoami context console"),
+    ("twinkeep", "Basic", "setup login logout token status whoami context console"),
     ("twinkeep", "Key and secret", "key alias encrypt decrypt rewrap crypto secret database"),
     (
         "twinkeep",
@@ -17,7 +17,7 @@ const GROUPS: &[(&str, &str, &str)] = &[
     ("twinkeep", "Development", "dev drill testbed"),
     ("twinkeep access", "Role", "grant revoke list set-default-instances"),
     ("twinkeep access", "Policy", "put-policy get-policy list-policies delete-policy"),
-    ("twinkeep access", "Review", "whoami who-can explain"),
+    ("twinkeep access", "Review", "whoami list-usable who-can explain people"),
     (
         "twinkeep access",
         "Certificate",
@@ -33,6 +33,7 @@ const GROUPS: &[(&str, &str, &str)] = &[
         "Login",
         "login-role secret-id put-jwt-issuer list-jwt-issuers delete-jwt-issuer",
     ),
+    ("twinkeep access", "Offboarding", "offboard reinstate list-offboarded"),
     ("twinkeep access", "AccessKey", "create-access-key list-access-keys revoke-access-key"),
     ("twinkeep instance", "Basic", "create list describe rename tag untag upgrade renew"),
     ("twinkeep instance", "Network", "enable associate-vpc dissociate-vpc"),

@@ -1,5 +1,6 @@
 //! RPC helpers that several commands share.
 
+pub(crate) mod caller_names;
 pub(crate) mod deadline;
 pub(crate) mod instance_names;
 pub(crate) mod key_names;

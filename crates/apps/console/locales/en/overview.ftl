@@ -201,4 +201,6 @@ start-application = 3. Connect an application: create its key and credential, an
 home-unsealed = No share is needed now
 home-unsealed-text = Every node that responds is unsealed. The unseal form appears here when a node is sealed.
 home-ask-holders = Ask the share holders to unseal the cluster. This page updates by itself.
+usable-keys = Keys that you can use
+usable-secrets = Secrets that you can read
 home-nothing = You are signed in, but no role or policy lets you browse keys or secrets.

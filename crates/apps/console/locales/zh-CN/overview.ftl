@@ -204,6 +204,8 @@ start-application = 3. 接入应用：为其创建密钥和身份凭证，并发
 home-unsealed = 当前无需提交密钥分片
 home-unsealed-text = 所有有响应的节点均已解封。有节点封存时，此处将显示解封表单。
 home-ask-holders = 请联系分片持有人解封集群。页面会自动更新。
+usable-keys = 您可以使用的密钥
+usable-secrets = 您可以读取的凭据
 home-nothing = 您已登录，但没有任何角色或权限策略允许您浏览密钥或凭据。
 
 ## What each finding means and needs. English pages show the text of `twinkeep doctor` instead.

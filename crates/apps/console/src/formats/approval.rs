@@ -54,6 +54,12 @@ fn has_no_scope(fields: &[(String, String)]) -> bool {
         })
 }
 
+/// Tells whether a field's path is that of a caller, such as the one that gets a role.
+#[must_use]
+pub fn is_caller(path: &str) -> bool {
+    matches!(path, "caller" | "target.caller")
+}
+
 /// Decodes the bytes to sign. Returns `None` if they belong to another request, or hold something
 /// that this release cannot show.
 #[must_use]

@@ -103,6 +103,7 @@ pub fn selects_claims(issuer: &v1::JwtIssuer) -> bool {
     !issuer.groups_claim.is_empty()
         || !issuer.display_claim.is_empty()
         || !issuer.audit_claims.is_empty()
+        || issuer.login_client.is_some()
 }
 
 #[cfg(test)]

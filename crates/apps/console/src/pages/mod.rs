@@ -14,6 +14,7 @@ mod operations;
 mod overview;
 mod search;
 mod secrets;
+mod usable;
 
 use futures::FutureExt as _;
 use futures::future::{BoxFuture, ready};
@@ -88,6 +89,7 @@ pub(crate) fn route<'a>(path: &str, r: &'a Request<'a>) -> BoxFuture<'a, Result<
         "secrets/restore" => secrets::edit::restore(r).boxed(),
         "access" => access::callers::list(r).boxed(),
         "access/caller" => access::caller::show(r).boxed(),
+        "access/people" => access::people::list(r).boxed(),
         "access/grant" => access::roles::grant(r).boxed(),
         "access/revoke" => access::roles::revoke(r).boxed(),
         "access/default-instances" => access::roles::default_instances(r).boxed(),
@@ -103,6 +105,9 @@ pub(crate) fn route<'a>(path: &str, r: &'a Request<'a>) -> BoxFuture<'a, Result<
         "access/credentials" => access::credentials::list(r).boxed(),
         "access/create-credential" => access::credentials::create(r).boxed(),
         "access/revoke-credential" => access::credentials::revoke(r).boxed(),
+        "access/offboarded" => access::offboarding::list(r).boxed(),
+        "access/offboard" => access::offboarding::offboard(r).boxed(),
+        "access/reinstate" => access::offboarding::reinstate(r).boxed(),
         "access/logins" => access::logins::list(r).boxed(),
         "access/login" => access::logins::show(r).boxed(),
         "access/create-login" => access::logins::create(r).boxed(),

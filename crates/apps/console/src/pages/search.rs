@@ -3,7 +3,7 @@
 use http::StatusCode;
 use twinkeep_core::access::Permission as P;
 
-use super::access::callers;
+use super::access::{callers, people};
 use super::listing::ALL;
 use super::{instances, keys, secrets};
 use crate::problem::{Problem, Result};
@@ -28,11 +28,12 @@ pub(super) async fn show(r: &Request<'_>) -> Result<Reply> {
     }
     let query = [("instance", ALL), ("search", &text), ("name_prefix", &text), ("caller", &text)];
     let r = &r.with_query(&query)?;
-    let (instances, keys, secrets, callers) = tokio::join!(
+    let (instances, keys, secrets, callers, people) = tokio::join!(
         Box::pin(instances::find(r)),
         Box::pin(keys::matches(r)),
         Box::pin(secrets::matches(r)),
         Box::pin(callers::find(r)),
+        Box::pin(people::find(r)),
     );
     let mut page = Page::new(t!("search-title", text = text), t!("search-summary"));
     if text.starts_with("req-") {
@@ -45,6 +46,7 @@ pub(super) async fn show(r: &Request<'_>) -> Result<Reply> {
         (t!("keys"), keys),
         (t!("secrets"), secrets),
         (t!("access-callers"), callers),
+        (t!("people"), people),
     ] {
         let is_shown = match &found {
             Ok(blocks) => blocks.iter().any(has_content),

@@ -2,6 +2,7 @@
 
 mod advice;
 pub(crate) mod assets;
+mod caller;
 mod chart;
 mod form;
 mod text;
@@ -9,6 +10,7 @@ mod text;
 pub(crate) use advice::Advice;
 use askama::Template;
 use askama::filters::HtmlSafe;
+pub(crate) use caller::Caller;
 pub(crate) use chart::{Chart, Series};
 pub(crate) use form::{Choice, Field, Form, Kind};
 use http::StatusCode;
@@ -266,6 +268,7 @@ pub(crate) enum Cell {
     Id(String),
     /// Name, identifier below it, link. The last two may be empty.
     Name(String, String, String),
+    Callers(Vec<Caller>),
     Badge(Tone, String),
     /// A badge, and below it the reason.
     Explained(Tone, &'static str, String),
@@ -294,6 +297,7 @@ impl Cell {
             Self::Text(text) | Self::Id(text) | Self::Name(text, ..) => {
                 text.len().div_ceil(28).clamp(1, 4)
             }
+            Self::Callers(all) if all.iter().any(|one| one.name.len() > 28) => 2,
             _ => 1,
         }
     }

@@ -3,6 +3,7 @@
 use super::rule::{Approver, Rule};
 use super::statement::{Generation, Statement};
 use crate::clock::{UnixMs, now_ms};
+use crate::credential::Offboarding;
 use crate::id::{ApprovalId, InstanceId};
 use crate::name::CallerName;
 use crate::record::{ClusterRecord, Digest, Record, impl_record};
@@ -111,7 +112,11 @@ impl Request {
         for scope in &self.rules {
             let missing = || Fault::new(format!("a rule of {} is missing", self.id));
             let mut rule = Rule::load(state, scope)?.ok_or_else(missing)?;
-            rule.approvers.retain(|one| one.caller != self.requester);
+            for one in std::mem::take(&mut rule.approvers) {
+                if one.caller != self.requester && !Offboarding::blocks(state, &one.caller)? {
+                    rule.approvers.push(one);
+                }
+            }
             rules.push(rule);
         }
         let cluster = ClusterRecord::load(state, &())?.filter(|_| self.operation == DELETE_RULE);
@@ -132,7 +137,7 @@ impl_record!(Request in Cluster, id: ApprovalId => [PREFIX, id.as_bytes()]);
 /// Who can approve a request.
 #[derive(Debug)]
 pub struct Quorums {
-    /// The rules that must all approve, without the requester.
+    /// The rules that must all approve, without the requester and offboarded approvers.
     pub rules: Vec<Rule>,
     /// The operators, if they can approve instead.
     pub operators: Option<Rule>,

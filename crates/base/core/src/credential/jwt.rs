@@ -75,6 +75,28 @@ pub struct JwtIssuer {
     /// Other claims that audit records show.
     #[cbor(n(8), with = "crate::cbor::omit_default", has_nil)]
     pub audit_claims: Vec<String>,
+    /// How people sign in at this provider from the command line.
+    #[n(9)]
+    pub login_client: Option<Box<LoginClient>>,
+}
+
+/// The command line's registration at a provider. Nodes show it to anyone.
+#[derive(Clone, Debug, PartialEq, Eq, minicbor::Encode, minicbor::Decode)]
+pub struct LoginClient {
+    /// The client id, which is one of the issuer's audiences.
+    #[n(0)]
+    pub client_id: String,
+    /// The scopes to request besides `openid`.
+    #[n(1)]
+    pub scopes: Vec<String>,
+    /// What Google calls the secret of a desktop client; empty for none.
+    #[n(2)]
+    pub public_secret: String,
+}
+
+impl LoginClient {
+    /// Most issuers that have one, so that all fit in the metadata of a response.
+    pub const MAX: usize = 4;
 }
 
 impl JwtIssuer {

@@ -2,11 +2,13 @@
 
 mod index;
 mod jwt;
+mod offboarding;
 
 use std::fmt;
 use std::str::FromStr;
 
-pub use self::jwt::{JwtIssuer, JwtIssuers, KeySource, Rule, RuleDefaults};
+pub use self::jwt::{JwtIssuer, JwtIssuers, KeySource, LoginClient, Rule, RuleDefaults};
+pub use self::offboarding::{AnyCredential, Link, Offboarding};
 use crate::clock::{DAY_MS, UnixMs};
 use crate::id::{Revision, TokenId, hex_into, unhex};
 use crate::name::{CallerName, Description, IssuerName};
@@ -241,6 +243,15 @@ pub enum CredentialChange {
     /// Sets or deletes a JWT issuer, given the revision of [`JwtIssuers`] that the proposer saw.
     #[n(4)]
     SetIssuer(#[n(0)] IssuerName, #[n(1)] Option<JwtIssuer>, #[n(2)] Option<Revision>),
+    /// Offboards a name, which may be derived from an issuer's subject.
+    #[n(10)]
+    Offboard(#[n(0)] CallerName, #[n(1)] Option<(IssuerName, String)>),
+    /// Ends the offboarding that began at this time.
+    #[n(11)]
+    Reinstate(#[n(0)] CallerName, #[n(1)] UnixMs),
+    /// Revokes those of the credentials that exist.
+    #[n(12)]
+    RevokeEach(#[n(0)] Vec<AnyCredential>),
 }
 
 impl CredentialChange {
@@ -251,6 +262,9 @@ impl CredentialChange {
             Self::Renew { new, .. } => ("renew a certificate", Some(new.0.to_string())),
             Self::Revoke { id, .. } => ("revoke a credential", Some(id.to_string())),
             Self::SetIssuer(name, ..) => ("change a JWT issuer", Some(name.to_string())),
+            Self::Offboard(name, _) => ("offboard a caller", Some(name.to_string())),
+            Self::Reinstate(name, _) => ("reinstate a caller", Some(name.to_string())),
+            Self::RevokeEach(_) => ("revoke credentials", None),
         }
     }
 }
@@ -260,8 +274,8 @@ impl CredentialChange {
 pub enum CredentialRefusal {
     /// No such token.
     #[error(
-        "token {0} does not exist; see `twinkeep access list-tokens`. A token from a login is not \
-         stored: revoke its secret id or role"
+        "token {0} does not exist; see `twinkeep access list-tokens`. If it is from a login to a \
+         node of release 0.5.0, revoke its secret id or role"
     )]
     #[n(1)]
     NoToken(#[n(0)] TokenId),
@@ -296,4 +310,19 @@ pub enum CredentialRefusal {
     #[error("certificate {0} was issued as not renewable; an admin can issue a new one")]
     #[n(8)]
     NotRenewable(#[n(0)] Serial),
+    /// An offboarded caller gets no new credential.
+    #[error("{0} is offboarded; run `twinkeep access reinstate {0}` first")]
+    #[n(10)]
+    Offboarded(#[n(0)] CallerName),
+    /// Nobody was ever offboarded under this name.
+    #[error("{0} is not offboarded; see `twinkeep access list-offboarded`")]
+    #[n(11)]
+    NotOffboarded(#[n(0)] String),
+    /// The name to offboard may be mistyped.
+    #[error(
+        "{0} has no role, policy or credential, and has not signed in; find the name with \
+         `twinkeep access people`, or pass --unknown to offboard it anyway"
+    )]
+    #[n(12)]
+    UnknownCaller(#[n(0)] CallerName),
 }

@@ -17,7 +17,7 @@ pub use self::role::{
 pub use self::room::TokenRoom;
 pub use self::secret::{SecretId, SecretKey};
 pub use self::sts::{SESSION_TTL_S_MAX, STS_MOUNT, SessionName};
-pub use self::token::{Claims, Link, Source, TokenState, Via};
+pub use self::token::{Claims, JwtHolder, Link, Source, TokenState, Via};
 use crate::cidr::Cidr;
 use crate::clock::UnixMs;
 use crate::id::{InstanceId, Revision, TokenId};

@@ -4,7 +4,7 @@ use super::RoleKey;
 use crate::cidr::Cidr;
 use crate::clock::UnixMs;
 use crate::id::{Accessor, TokenId};
-use crate::name::Description;
+use crate::name::{CallerName, Description};
 use crate::record::Record;
 use crate::state::Table;
 
@@ -38,6 +38,9 @@ pub struct SecretId {
     /// Its tokens may be valid until this time, so the record stays that long.
     #[n(7)]
     pub needed_ms: UnixMs,
+    /// Who created it; `None` before cluster version 27.
+    #[n(8)]
+    pub created_by: Option<CallerName>,
 }
 
 impl SecretId {

@@ -31,6 +31,26 @@ pub struct Claims {
     /// Its name, if it is a session of AWS STS.
     #[n(6)]
     pub aws_session: Option<SessionName>,
+    /// The holder of the JWT behind it. Tokens of release 0.5.0 have none, and neither do commands.
+    #[n(7)]
+    pub holder: Option<JwtHolder>,
+}
+
+/// Whom a JWT was issued to.
+#[derive(Clone, Debug, PartialEq, Eq, minicbor::Encode, minicbor::Decode)]
+pub struct JwtHolder {
+    /// The start of the `sub` claim, for audit records.
+    #[n(0)]
+    pub subject: String,
+    /// The display name, for audit records.
+    #[n(1)]
+    pub display_name: Option<String>,
+    /// The names under which the holder can be offboarded.
+    #[n(2)]
+    pub names: Vec<CallerName>,
+    /// A hash of the issuers and rules that gave those names.
+    #[n(3)]
+    pub rules: u64,
 }
 
 /// One token in a chain of parents and children.
@@ -106,6 +126,12 @@ pub enum Via {
 impl Claims {
     /// Most short-lived tokens that one can descend from.
     pub const PARENTS_MAX: usize = 4;
+
+    /// Returns the claims as a command carries them, which keeps people's names out of the log.
+    #[must_use]
+    pub fn for_command(&self) -> Self {
+        Self { holder: None, ..self.clone() }
+    }
 
     /// Returns its role.
     #[must_use]

@@ -23,6 +23,8 @@ pub enum Stamp {
     MinEncryption = 5,
     /// As [`Self::JwtIssuer`], except when one stored key set replaced another.
     JwtTrust = 6,
+    /// Someone whose JWTs an issuer may have signed was offboarded.
+    Offboarded = 7,
 }
 
 impl Stamp {

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use twinkeep_core::access::{Grant, Role, Scope};
+use twinkeep_core::credential::Offboarding;
 use twinkeep_core::groups;
 use twinkeep_core::id::{InstanceId, Revision};
 use twinkeep_core::lifecycle::DAY_MS;
@@ -175,11 +176,18 @@ impl Apply<'_> {
 
     /// Tells whether a change leaves no admin who can manage access.
     pub(super) fn locks_out(&self, old: Option<&Binding>, new: &Binding) -> Result<bool, Fault> {
-        Ok(old.is_some_and(|old| old.can_manage_access(None))
-            && !new.can_manage_access(None)
-            && !Binding::all(self.state)?
-                .iter()
-                .any(|other| other.caller != new.caller && other.can_manage_access(None)))
+        if old.is_none_or(|old| !old.can_manage_access(None)) || new.can_manage_access(None) {
+            return Ok(false);
+        }
+        for other in Binding::all(self.state)? {
+            if other.caller != new.caller
+                && other.can_manage_access(None)
+                && !Offboarding::blocks(self.state, &other.caller)?
+            {
+                return Ok(false);
+            }
+        }
+        Ok(!Offboarding::blocks(self.state, &new.caller)?)
     }
 
     /// Returns an actor's binding with the roles and policies of its groups.

@@ -21,6 +21,7 @@ impl Apply<'_> {
         let now = now_ms(self.state)?;
         let key = match change {
             AccessKeyChange::Create(id, caller, secret) => {
+                self.check_not_offboarded(&caller)?;
                 let new = AccessKey {
                     id,
                     caller,

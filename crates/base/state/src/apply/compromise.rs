@@ -136,6 +136,7 @@ impl Apply<'_> {
     /// Grants the cluster-wide admin role, and deletes the cluster-wide policies that could deny
     /// it.
     pub(super) fn restore_admin(&mut self, caller: &CallerName) -> Result<(), Fault> {
+        self.end_offboarding(caller)?;
         let scope = InstanceId::CLUSTER;
         let old = Binding::load(self.state, caller)?;
         let found = old.as_ref().map(|binding| binding.revision);

@@ -21,9 +21,14 @@ const PRUNED_MAX: usize = 16;
 const SWEPT_MAX: usize = 64;
 
 impl Apply<'_> {
-    pub(super) fn credential(&mut self, change: CredentialChange) -> Result<Applied, Stop> {
+    pub(super) fn credential(
+        &mut self,
+        change: CredentialChange,
+        actor: Option<CallerName>,
+    ) -> Result<Applied, Stop> {
         let changed = match change {
             CredentialChange::Add(id, details) => {
+                self.check_not_offboarded(&details.caller)?;
                 if matches!(id, CredentialId::Token(_)) {
                     self.check_credential_room(&details.caller)?;
                 }
@@ -37,6 +42,11 @@ impl Apply<'_> {
             CredentialChange::SetIssuer(name, issuer, expected) => {
                 return self.set_issuer(name, issuer, expected);
             }
+            CredentialChange::Offboard(name, subject) => {
+                return self.offboard(name, subject, actor);
+            }
+            CredentialChange::Reinstate(name, at_ms) => return self.reinstate(&name, at_ms),
+            CredentialChange::RevokeEach(all) => return self.revoke_each(&all),
         };
         Ok(Applied::Credentials(changed))
     }
@@ -131,6 +141,7 @@ impl Apply<'_> {
         (serial, details): (Serial, Details),
         old: (Serial, Details),
     ) -> Result<Credential, Stop> {
+        self.check_not_offboarded(&details.caller)?;
         let old_id = CredentialId::Certificate(old.0);
         if let Some(known) = Credential::load(self.state, &old_id)? {
             if known.revoked_ms.is_some() {
@@ -164,7 +175,7 @@ impl Apply<'_> {
     }
 
     /// Returns the named credential first.
-    fn revoke(
+    pub(super) fn revoke(
         &mut self,
         id: CredentialId,
         details: Option<Details>,

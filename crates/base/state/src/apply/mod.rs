@@ -37,6 +37,7 @@ mod material;
 mod members;
 mod membership;
 mod namesakes;
+mod offboarding;
 mod policies;
 mod release;
 mod replication;
@@ -58,6 +59,7 @@ use twinkeep_core::freshness::WhenStale;
 use twinkeep_core::groups::Membership;
 use twinkeep_core::id::{ClusterId, Epoch, InstanceId, Revision};
 use twinkeep_core::outcome::{Applied, Outcome, Refusal};
+use twinkeep_core::people::Person;
 use twinkeep_core::record::{ClusterRecord, NodeRecord, Record, RecordKind, SealedRecord, Token};
 use twinkeep_core::root::RootState;
 use twinkeep_core::signing::SignatureVerifier;
@@ -332,12 +334,16 @@ impl<'a> Apply<'a> {
             (Command::Secret(change), Some(cluster)) => self.secret(*change, actor, &cluster),
             (Command::Rotation(change), Some(cluster)) => self.rotation(*change, &cluster),
             (Command::Policy(change), Some(cluster)) => self.set_policy(*change, actor, &cluster),
-            (Command::Credential(change), Some(_)) => self.credential(*change),
+            (Command::Credential(change), Some(_)) => self.credential(*change, actor),
             (Command::Login(change), Some(cluster)) => self.login(*change, &cluster),
             (Command::AccessPoint(change), Some(cluster)) => self.access_point(*change, &cluster),
             (Command::Backup(change), Some(cluster)) => self.backup(*change, &cluster),
             (Command::LogShipped(report), Some(cluster)) => self.log_shipped(*report, &cluster),
             (Command::ForgetGrace { upto }, Some(_)) => self.forget_grace(upto),
+            (Command::RecordPeople(seen), Some(_)) => {
+                Person::record(self.state, &seen)?;
+                Ok(Applied::Cluster)
+            }
             (Command::RestoreRecorded { begins }, Some(_)) => self.restore_recorded(begins),
             (Command::Approval(change), Some(cluster)) => self.change_approvals(*change, &cluster),
             (Command::Ca(change), Some(cluster)) => self.change_cas(*change, cluster),

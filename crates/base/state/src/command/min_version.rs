@@ -6,6 +6,7 @@
 use twinkeep_core::credential::CredentialChange;
 use twinkeep_core::instance::{InstanceChange, InstanceEdit};
 use twinkeep_core::lifecycle::{LifecycleChange, LifecycleEdit};
+use twinkeep_core::login::LoginChange;
 use twinkeep_core::policy::Target;
 use twinkeep_core::record::ClusterVersion;
 
@@ -53,11 +54,27 @@ fn selects_claims(command: &Command) -> bool {
     issuer.groups_claim.is_some()
         || issuer.display_claim.is_some()
         || !issuer.audit_claims.is_empty()
+        || issuer.login_client.is_some()
+}
+
+fn concerns_offboarding(command: &Command) -> bool {
+    use CredentialChange::{Offboard, Reinstate, RevokeEach};
+    match command {
+        Command::Credential(change) => {
+            matches!(**change, Offboard(..) | Reinstate(..) | RevokeEach(_))
+        }
+        Command::Login(change) => {
+            matches!(&**change, LoginChange::AddSecret(secret, _) if secret.created_by.is_some())
+        }
+        _ => false,
+    }
 }
 
 fn is_new(proposal: &Proposal) -> bool {
     changes_grace(&proposal.command)
         || names_groups(&proposal.command)
+        || concerns_offboarding(&proposal.command)
         || selects_claims(&proposal.command)
+        || matches!(proposal.command, Command::RecordPeople(_))
         || proposal.token.as_ref().is_some_and(|token| token.operation.is_new())
 }

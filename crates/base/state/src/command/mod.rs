@@ -277,6 +277,9 @@ pub enum Command {
         #[n(0)]
         upto: u64,
     },
+    /// Stores the people that a node has seen, and forgets those that have expired.
+    #[n(90)]
+    RecordPeople(#[n(0)] Vec<twinkeep_core::people::Person>),
     /// Sets the rate limits of control calls.
     #[n(40)]
     SetRateLimits {
@@ -345,6 +348,7 @@ impl Command {
                 )
             }
             Self::Lifecycle(change) => matches!(**change, LifecycleChange::Used(_)),
+            Self::RecordPeople(_) => true,
             _ => false,
         }
     }
@@ -379,6 +383,7 @@ impl Command {
             Self::RaiseVersion { to, .. } => ("raise the version", Some(to.0.to_string())),
             Self::SetTimingProfile { to, .. } => ("set the timing profile", Some(to.to_string())),
             Self::ForgetGrace { .. } => ("forget former grace periods", None),
+            Self::RecordPeople(_) => ("record the names of people", None),
             Self::SetRateLimits { .. } => ("set the rate limits", None),
             Self::RenameNode { node, .. } => ("rename a node", Some(node.to_string())),
             Self::ZoneDurable { upto, .. } => ("mark as durable", Some(upto.to_string())),

@@ -79,6 +79,7 @@ impl Command {
             | Self::LogShipped(_)
             | Self::RestoreRecorded { .. }
             | Self::ForgetGrace { .. }
+            | Self::RecordPeople(_)
             | Self::SetRateLimits { .. } => Vec::new(),
         }
     }

@@ -4,7 +4,7 @@ use twinkeep_core::access_key::{AccessKey, AccessKeyChange, AccessKeyId};
 use twinkeep_core::access_point::{AccessPointEdit, ClientKey, ClientKeyId, NetworkRule};
 use twinkeep_core::audit::{Bucket, Destination, Policy};
 use twinkeep_core::credential::{
-    Credential, CredentialChange, CredentialId, Details, JwtIssuers, Serial,
+    Credential, CredentialChange, CredentialId, Details, JwtIssuers, Offboarding, Serial,
 };
 use twinkeep_core::id::{DestinationId, InstanceId, TokenId};
 use twinkeep_core::instance::{InstanceChange, InstanceEdit};
@@ -405,4 +405,20 @@ fn changes_of_the_root_key_the_operators_and_the_cas_are_named() {
     let command_keys = vec![CommandKey { epoch: Epoch::FIRST, public: [7; 32] }];
     ClusterRecord { command_keys, ..root::cluster(node) }.store(&mut node.state);
     assert_eq!(changes(node), ["root key", "operators", "CAs"]);
+}
+
+#[test]
+fn offboarding_is_applied_again_and_a_reinstatement_is_only_listed() {
+    let node = &mut raised(ClusterVersion::NEWEST);
+    let stored = |node: &Node| Offboarding::load(&node.state, &caller("eve")).unwrap().unwrap();
+    let carried = go_back(node, |node| {
+        succeeds(node, CredentialChange::Offboard(caller("eve"), None).into());
+    });
+    assert_eq!(shown(&carried.applied), ["offboarding: offboarded"]);
+    assert_eq!(shown(&carried.review), NO_ITEMS);
+    assert_eq!(stored(node).reinstated_ms, None);
+    let review = listed(node, |node| {
+        succeeds(node, CredentialChange::Reinstate(caller("eve"), stored(node).at_ms).into());
+    });
+    assert_eq!(review, ["offboarding: reinstated after the point, and still offboarded"]);
 }

@@ -91,6 +91,7 @@ pub(super) fn add_credentials(node: &mut Node) {
         groups_claim: None,
         display_claim: None,
         audit_claims: Vec::new(),
+        login_client: None,
     };
     succeeds(node, CredentialChange::SetIssuer("k8s".parse().unwrap(), Some(issuer), None).into());
     let point = AccessPoint { description: Default::default(), policies: [].into() };

@@ -40,9 +40,11 @@ fn replay_of_any_earlier_change_leaves_the_state_unchanged() {
         cidrs: Vec::new(),
         description: Default::default(),
         needed_ms: 0,
+        created_by: None,
     };
     let claims = Claims {
         aws_session: None,
+        holder: None,
         own: Link { id, expires_ms: 2 },
         caller: settings.caller.clone(),
         source: Source::Token { id, tenant: instance },

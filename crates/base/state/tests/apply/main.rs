@@ -23,6 +23,7 @@ mod leadership;
 mod logins;
 mod membership;
 mod numbering;
+mod people;
 mod rate_limits;
 mod recovery;
 mod replication;

@@ -45,6 +45,7 @@ pub(crate) fn key(
         state: key.state.to_wire(),
         description: key.description.as_str().to_owned(),
         created_unix_ms: key.created_ms,
+        created_by: key.created_by.to_string(),
         revision: key.revision.get(),
         primary_version: Some(key_version(primary)),
         algorithms: algorithms(key),

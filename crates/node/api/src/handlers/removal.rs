@@ -216,6 +216,13 @@ impl Replaceable for JwtIssuer {
             self.display_claim.is_some(),
             new.display_claim.is_some(),
         );
+        removed.switch("the login client", self.login_client.is_some(), new.login_client.is_some());
+        if let Some((old, new)) = self.login_client.as_ref().zip(new.login_client.as_ref()) {
+            removed.value("login client", &old.client_id, &new.client_id);
+            removed.entries("login scope", &old.scopes, &new.scopes);
+            let [had, has] = [old, new].map(|client| !client.public_secret.is_empty());
+            removed.switch("the login client's public secret", had, has);
+        }
         removed.entries("audit claim", &self.audit_claims, &new.audit_claims);
         removed.only("audiences", &self.audiences, &new.audiences);
         // A new key set or CA is a rotation, which the request names in full.

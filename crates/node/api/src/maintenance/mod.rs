@@ -10,6 +10,7 @@ pub(crate) mod keys;
 pub(crate) mod material;
 pub(crate) mod objects;
 pub(crate) mod orphans;
+pub(crate) mod people;
 pub(crate) mod secrets;
 
 pub use self::backup_chain::{current_head, folder, has_snapshot, is_usable, newest_snapshot};
@@ -26,6 +27,7 @@ pub use self::keys::rotation::prepare_rotation;
 pub use self::material::random_id;
 pub use self::objects::{EncryptionCounter, ObjectFactory, Pending, WORK_MAX, propose};
 pub use self::orphans::sweep_periodically as sweep_orphans;
+pub use self::people::record_people;
 pub use self::secrets::administrator::{RotationTarget, connect_with_either};
 pub use self::secrets::clones::is_clone;
 pub use self::secrets::connections::load as load_connection;

@@ -26,12 +26,16 @@ const READS: &[&str] = &[
     "ValidatePolicy",
     "ListCredentials",
     "ListJwtIssuers",
+    "ListOffboardings",
     "ListLoginRoles",
     "ListSecretIds",
     "ListApprovalRules",
     "ListApprovals",
     "GetCallerIdentity",
     "ReportAgent",
+    "ListPeople",
+    "ListDisplayNames",
+    "ListUsableResources",
     "DescribeExternal",
     "ListAccessKeys",
     "ListAccessPoints",
@@ -229,6 +233,9 @@ async fn record_of_every_mutating_rpc_says_what_changed() {
         "CreateToken" CreateTokenRequest { caller: "eve" }
             => "caller/eve token-id/tok-* expires-unix-ms/1*";
         "RevokeToken" RevokeTokenRequest { token_id: token.clone() } => format!("token-id/{token}");
+        "OffboardCaller" OffboardCallerRequest { who: Some(leaver()), unknown: true }
+            => "caller/leaver revoked-own/0 revoked-issued/0";
+        "ReinstateCaller" ReinstateCallerRequest { who: Some(leaver()) } => "caller/leaver";
         "PutJwtIssuer" PutJwtIssuerRequest {
             issuer: Some(v1::JwtIssuer { name: "k8s".to_owned(), ..Default::default() }),
         } => "issuer/k8s";
@@ -598,4 +605,8 @@ async fn call_that_is_shed_before_its_role_check_is_not_recorded_as_allowed() {
     node.crypto("stranger").generate_random(request).await.unwrap_err();
     let record = node.recorded().pop().unwrap();
     assert_eq!((record.outcome.as_str(), record.decision), ("RESOURCE_EXHAUSTED", Decision::Deny));
+}
+
+fn leaver() -> v1::Leaver {
+    v1::Leaver { caller: "leaver".to_owned(), ..Default::default() }
 }

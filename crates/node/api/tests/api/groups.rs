@@ -43,7 +43,7 @@ impl Company {
     }
 
     /// Returns a JWT of `sso.ann` with more claims.
-    fn with(&self, mut claims: Value) -> String {
+    pub(crate) fn with(&self, mut claims: Value) -> String {
         claims.as_object_mut().unwrap().entry("iss").or_insert("https://sso.invalid".into());
         self.signer.bearer(claims)
     }
@@ -74,7 +74,7 @@ impl Company {
     }
 
     /// Returns the details of one kind in the last audit record.
-    fn recorded(&self, wanted: &str) -> Vec<String> {
+    pub(crate) fn recorded(&self, wanted: &str) -> Vec<String> {
         let last = self.node.recorded().pop().unwrap();
         let value = |resource: &Resource| match resource {
             Resource::Named { kind, name } if kind.as_str() == wanted => Some(name.as_str().into()),

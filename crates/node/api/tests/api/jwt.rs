@@ -476,6 +476,7 @@ proptest! {
             groups_claim: None,
             display_claim: None,
             audit_claims: Vec::new(),
+            login_client: None,
         };
         let is_valid = |text: &str| {
             Unverified::parse(text).and_then(|token| token.verify(&issuer, &keys, START_MS)).is_ok()

@@ -85,6 +85,7 @@ async fn every_call_is_open_to_the_roles_that_permit_it_and_to_nobody_else() {
             .map_err(|status| (status.code(), status.message().to_owned()));
         match method.name {
             "GetCallerIdentity" | "ListApprovals" => stranger.unwrap(),
+            "ListDisplayNames" | "ListUsableResources" => stranger.unwrap(),
             "ReportAgent" => assert!(stranger.unwrap_err().1.starts_with("agent: ")),
             "ApproveChange" | "RejectChange" | "SetApprovalReason" => {
                 assert!(stranger.unwrap_err().1.contains("approval_id"))

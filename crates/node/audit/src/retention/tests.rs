@@ -174,3 +174,42 @@ fn log_opens_after_its_newest_segments_were_deleted() {
     append_durably(&log, call(1000));
     assert_eq!(numbers(&log).last(), Some(&1000));
 }
+
+/// Searches backward, and returns the calls with the step that found each.
+fn newest_first(log: &Log, filter: &Filter) -> (Vec<(u64, usize)>, u64) {
+    let (mut search, mut found) = (log.tail(1).reverse(u64::MAX).unwrap(), Vec::new());
+    for step in 0.. {
+        if search.is_done() {
+            break;
+        }
+        found.extend(search.search(filter).unwrap().iter().filter_map(number).map(|n| (n, step)));
+    }
+    (found, search.resumed_at())
+}
+
+#[test]
+fn reverse_search_finds_what_a_tail_reads_and_reports_deleted_segments() {
+    let directory = directory();
+    let log = open(directory.path()).unwrap();
+    let check = || {
+        let (found, resumed_at) = newest_first(&log, &Filter::default());
+        assert!(found.iter().rev().map(|(n, _)| *n).eq(numbers(&log)), "{found:?}");
+        assert_eq!(resumed_at, log.tail(1).unbroken_from().unwrap());
+        // The newest record costs the same in a log of any length.
+        assert!(found[0].1 <= 5, "{found:?}");
+        resumed_at
+    };
+    fill(&log, 0..5);
+    assert_eq!(check(), 1);
+    fill(&log, 5..100);
+    assert_eq!(check(), 1);
+    settle(&log, KEEP_ALL, 0);
+    assert_eq!(check(), 1);
+    let filter = Filter { time: 20 * HOUR_NS..23 * HOUR_NS, ..Filter::default() };
+    assert!(newest_first(&log, &filter).0.iter().map(|(n, _)| *n).eq([22, 21, 20]));
+    let mut before = 1;
+    for deleted in [1, 4] {
+        std::fs::remove_file(directory.path().join(segment::compressed_name(deleted))).unwrap();
+        assert!(std::mem::replace(&mut before, check()) < before);
+    }
+}

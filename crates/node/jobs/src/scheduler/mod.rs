@@ -10,6 +10,7 @@ mod grace;
 mod instances;
 mod log_backup;
 mod other_writers;
+mod people;
 mod receipts;
 mod restore;
 mod rewrap;

@@ -12,7 +12,7 @@ use twinkeep_core::id::RequestId;
 use twinkeep_core::outcome::Refusal;
 use twinkeep_crypto::{Error as BackendError, InvalidInput, Unavailable};
 use twinkeep_proto::v1::method::Method;
-use twinkeep_proto::v1::{CallError as CallFailure, ErrorReason, ItemError};
+use twinkeep_proto::v1::{CallError as CallFailure, ErrorReason, ItemError, JwtIssuer};
 
 use crate::error::log_limit::LogLimit;
 use crate::error::reason::{Coded as _, code_of};
@@ -51,7 +51,7 @@ pub fn number(name_of: &str) -> i32 {
 }
 
 /// A failed call, as any front end reports it.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq)]
 pub struct Failure {
     /// The call's id in the audit log.
     pub request: RequestId,
@@ -67,6 +67,8 @@ pub struct Failure {
     pub is_permanent_limit: bool,
     /// Whether the call is known to have changed nothing, although its code leaves that open.
     pub not_done: bool,
+    /// Where a caller without a credential can sign in.
+    pub sign_in: Vec<JwtIssuer>,
 }
 
 impl Failure {
@@ -87,6 +89,7 @@ impl Failure {
             // A call that returns a secret is checked for stale state after its change too.
             not_done: never_proposed(error)
                 || (matches!(error, CallError::StaleState { .. }) && !method.returns_secret),
+            sign_in: Vec::new(),
         }
     }
 

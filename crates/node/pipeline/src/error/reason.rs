@@ -225,7 +225,7 @@ impl Coded for Unauthenticated {
             Self::NoCertificate => R::NoCredential,
             Self::NotACaller | Self::OtherCluster | Self::Signature(_) => R::InvalidCredential,
             Self::NotValidNow | Self::TokenExpired => R::CredentialExpired,
-            Self::Revoked(_) | Self::RetiredCa => R::CredentialRevoked,
+            Self::Revoked(_) | Self::RetiredCa | Self::Offboarded => R::CredentialRevoked,
             Self::Unverifiable(_) => R::NodeUnavailable,
         }
     }
@@ -321,7 +321,12 @@ impl Coded for Refusal {
             }
             Self::Policy(PolicyRefusal::Lockout) => R::LastAdmin,
             Self::Credential(CredentialRefusal::Revoked(_)) => R::CredentialRevoked,
-            Self::Credential(CredentialRefusal::NotRenewable(_)) => R::PermissionDenied,
+            Self::Credential(
+                CredentialRefusal::NotRenewable(_) | CredentialRefusal::Offboarded(_),
+            ) => R::PermissionDenied,
+            Self::Credential(
+                CredentialRefusal::NotOffboarded(_) | CredentialRefusal::UnknownCaller(_),
+            ) => R::NotFound,
             Self::Credential(CredentialRefusal::NoLoginRole(_) | CredentialRefusal::NoSecretId) => {
                 R::NotFound
             }

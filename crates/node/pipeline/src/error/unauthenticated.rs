@@ -31,6 +31,12 @@ pub enum Unauthenticated {
     /// The certificate or token is revoked.
     #[error("credential {0} is revoked")]
     Revoked(twinkeep_core::credential::CredentialId),
+    /// The credential's holder is offboarded, or was after the token was issued.
+    #[error(
+        "the holder of this credential was offboarded; if an admin has reinstated you, sign in \
+         again"
+    )]
+    Offboarded,
     /// The certificate's CA is no longer trusted.
     #[error(
         "the certificate's CA was retired; reconnect with a renewed certificate, or ask an admin \

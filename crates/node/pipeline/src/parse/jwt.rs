@@ -3,6 +3,8 @@
 //! Only asymmetric algorithms are accepted, and only with the issuer's configured keys: a token's
 //! own `jwk`, `jku` and `x5u` are never used.
 
+mod holder;
+
 use aws_lc_rs::digest::{SHA256, digest};
 use aws_lc_rs::signature::{ECDSA_P521_SHA512_FIXED, UnparsedPublicKey};
 use base64::Engine as _;
@@ -20,6 +22,8 @@ use twinkeep_core::name::CallerName;
 use twinkeep_core::record::Digest;
 use twinkeep_files::text::plain;
 
+pub(crate) use self::holder::rules_hash;
+pub use self::holder::subject_name;
 use crate::error::Unauthenticated;
 
 /// Most bytes of a key set.
@@ -27,7 +31,7 @@ pub const KEY_SET_BYTES_MAX: usize = 64 << 10;
 /// Most keys of a key set.
 const KEYS_MAX: usize = 32;
 /// Most characters of `sub` that are kept, which bounds the cache of verified tokens.
-const SUBJECT_CHARS_MAX: usize = 1024;
+pub const SUBJECT_CHARS_MAX: usize = 1024;
 /// Most bytes of a display name, or of an audit claim with its name: one resource of a record.
 const LABEL_BYTES_MAX: usize = 256;
 /// How far the issuer's clock may be ahead.
@@ -309,18 +313,26 @@ impl<'a> Unverified<'a> {
         keys: &KeySet,
         now_ms: UnixMs,
     ) -> Result<Claims, Unauthenticated> {
-        let signed = self.signed_by(issuer, keys)?;
-        let (claims, expires_ms) = (&signed.claims, signed.check(&issuer.audiences, now_ms)?);
-        let matches = |(_, rule): &(usize, &Rule)| {
-            rule.claims.iter().all(|(name, pattern)| {
-                texts(claim(claims, name)).any(|text| pattern.matches(&text))
-            })
-        };
+        self.signed_by(issuer, keys)?.by_rules(now_ms)
+    }
+}
+
+impl Signed<'_> {
+    fn matches(&self, rule: &Rule) -> bool {
+        rule.claims.iter().all(|(name, pattern)| {
+            texts(claim(&self.claims, name)).any(|text| pattern.matches(&text))
+        })
+    }
+
+    /// Checks the claims, and maps them to a caller.
+    pub(crate) fn by_rules(&self, now_ms: UnixMs) -> Result<Claims, Unauthenticated> {
+        let (issuer, claims) = (self.issuer, &self.claims);
+        let expires_ms = self.check(&issuer.audiences, now_ms)?;
         let (position, rule) = issuer
             .rules
             .iter()
             .enumerate()
-            .find(matches)
+            .find(|(_, rule)| self.matches(rule))
             .ok_or(invalid("the JWT matches none of the issuer's rules"))?;
         let caller = expand(&rule.caller, |name| name_part(claims, name)).ok_or(invalid(
             "the JWT's claims do not give a valid caller name: a claim of the rule is missing or \
@@ -332,10 +344,10 @@ impl<'a> Unverified<'a> {
             caller,
             rule: position,
             default_instance: rule.default_instance,
-            subject: signed.subject(),
-            stored_key: signed.stored_key,
+            subject: self.subject(),
+            stored_key: self.stored_key,
             groups: issuer.groups_claim.as_ref().and_then(|name| groups(claims, name)),
-            labels: signed.labels(),
+            labels: self.labels(),
             expires_ms,
         })
     }

@@ -4,12 +4,14 @@
 //! A session token of AWS STS has another prefix and another MAC, so it is no bearer token.
 
 use aws_lc_rs::constant_time::verify_slices_are_equal;
-use aws_lc_rs::hmac;
+use aws_lc_rs::{digest, hmac};
 use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
-use twinkeep_core::id::{Accessor, Incarnation, TokenId};
+use twinkeep_core::id::{Accessor, ClusterId, Incarnation, TokenId};
 use twinkeep_core::login::Claims;
 use zeroize::Zeroizing;
+
+use crate::error::CallError;
 
 /// What every short-lived token starts with.
 pub const PREFIX: &str = "tks_";
@@ -19,6 +21,30 @@ const MAC_BYTES: usize = 32;
 type Kind = (&'static str, &'static [u8]);
 const BEARER: Kind = (PREFIX, b"twinkeep-token-v1");
 const SESSION: Kind = ("tka_", b"twinkeep-aws-session-v1");
+
+/// The random bytes of a token's id. A checksum follows them.
+const ID_RANDOM_BYTES: usize = 12;
+
+/// Generates the id of a short-lived token. No node stores it, so only its checksum tells it from
+/// a mistyped id, or from that of another cluster.
+pub fn new_id(cluster: ClusterId) -> Result<TokenId, CallError> {
+    let mut bytes = [0; 16];
+    twinkeep_crypto::random::fill(&mut bytes)?;
+    Ok(with_checksum(cluster, bytes))
+}
+
+/// Tells whether an id may be that of one of this cluster's short-lived tokens.
+#[must_use]
+pub fn is_own_id(cluster: ClusterId, id: TokenId) -> bool {
+    with_checksum(cluster, *id.as_bytes()) == id
+}
+
+fn with_checksum(cluster: ClusterId, mut bytes: [u8; 16]) -> TokenId {
+    let (random, checksum) = bytes.split_at_mut(ID_RANDOM_BYTES);
+    let hash = digest::digest(&digest::SHA256, &[&cluster.as_bytes()[..], random].concat());
+    checksum.copy_from_slice(&hash.as_ref()[..checksum.len()]);
+    TokenId::from_bytes(bytes)
+}
 
 /// The key of a cluster's tokens and secret ids.
 pub struct MacKey {
@@ -121,6 +147,7 @@ mod tests {
             max_ms: None,
             parents: vec![own; usize::from(seed) % 5],
             aws_session: None,
+            holder: None,
         }
     }
 

@@ -12,17 +12,22 @@ use twinkeep_core::clock::{Clock, UnixMs};
 use twinkeep_core::credential::{JwtIssuer, JwtIssuers, KeySource};
 use twinkeep_core::groups::TokenGroups;
 use twinkeep_core::id::Revision;
+use twinkeep_core::login::JwtHolder;
 use twinkeep_core::name::{CallerName, IssuerName};
+use twinkeep_core::people::Person;
 use twinkeep_files::text::plain;
 use twinkeep_outbound::{Client, Guard, Limits, trusting};
 
 use crate::error::Unauthenticated;
 use crate::metrics::JWKS_FETCHES_TOTAL;
-use crate::parse::jwt::{Claims, KEY_SET_BYTES_MAX, KeySet, Labels, Signed, UNTRUSTED, Unverified};
+use crate::parse::jwt::{
+    Claims, KEY_SET_BYTES_MAX, KeySet, Labels, Signed, UNTRUSTED, Unverified, subject_name,
+};
 use crate::state::audit_detail::add;
 use crate::state::budget;
 use crate::state::cache::Bounded;
 use crate::state::caller::PresentedGroups;
+use crate::state::people::SeenPeople;
 use crate::state::records::Records;
 
 /// The memory of a verified token without its groups and texts, and of all tokens.
@@ -53,6 +58,8 @@ const FETCH: Limits = Limits { time: Duration::from_secs(3), response_bytes: KEY
 pub struct Verified {
     /// The token's claims.
     pub claims: Claims,
+    /// Whom it was issued to.
+    pub holder: JwtHolder,
     /// The issuer whose key verified it.
     pub issuer: IssuerName,
     /// Its name in audit records.
@@ -90,6 +97,22 @@ pub(crate) fn add_labels(resources: &mut Vec<Resource>, labels: &Labels) {
 }
 
 impl Verified {
+    /// Describes its holder, unless the issuer selects nothing to show, or the rule gives all its
+    /// tokens one caller.
+    fn person(&self, issuer: &JwtIssuer) -> Option<Person> {
+        let has_details = issuer.display_claim.is_some() || issuer.groups_claim.is_some();
+        let is_personal = issuer.rules.get(self.claims.rule)?.caller.contains('{');
+        (has_details && is_personal).then(|| {
+            let name = self.claims.labels.display_name.clone().unwrap_or_default();
+            let groups = self.groups.as_ref().map(|groups| &groups.token);
+            let Claims { caller, subject, .. } = &self.claims;
+            Person {
+                subject_name: (!subject.is_empty()).then(|| subject_name(&self.issuer, subject)),
+                ..Person::new(caller.clone(), self.issuer.clone(), name, groups)
+            }
+        })
+    }
+
     /// Tells whether its issuer is unchanged.
     pub(crate) fn is_trusted_by(&self, all: &JwtIssuers) -> bool {
         all.issuers.get(&self.issuer).is_some_and(|(_, revision)| *revision == self.revision)
@@ -132,6 +155,7 @@ pub(crate) struct Jwts {
     slots: Mutex<HashMap<(IssuerName, Revision), Arc<Slot>>>,
     /// By the token's SHA-256.
     verified: Bounded<[u8; 32], Arc<Verified>>,
+    pub(super) people: SeenPeople,
 }
 
 impl Jwts {
@@ -145,10 +169,12 @@ impl Jwts {
             clock,
             waiters: Arc::new(tokio::sync::Semaphore::new(WAITERS_MAX)),
             slots: Mutex::default(),
+            people: SeenPeople::default(),
             verified: Bounded::with_budget("jwts", CACHE_BYTES, |one: &Arc<Verified>| {
                 let groups = one.groups.iter().filter_map(|it| it.token.groups.as_deref());
                 VERIFIED_BYTES
-                    + 640 * one.audit_resources.len()
+                    + 896 * one.audit_resources.len()
+                    + budget::names_bytes(&one.holder.names)
                     + groups.map(budget::names_bytes).sum::<usize>()
             }),
         }
@@ -185,17 +211,22 @@ impl Jwts {
             let keys = self.keys(self.slot(name, *revision, all), name, issuer, token).await;
             let keys = keys.ok_or(NO_KEYS);
             let checked_ms = self.clock.unix_ms();
-            match keys.and_then(|keys| token.verify(issuer, &keys, checked_ms)) {
-                Ok(mut claims) => {
+            let signed = keys.and_then(|keys| token.signed_by(issuer, &keys));
+            match signed.and_then(|signed| Ok((signed.by_rules(checked_ms)?, signed.holder(all)))) {
+                Ok((mut claims, holder)) => {
                     let groups = issuer.groups_claim.as_ref();
                     let verified = Arc::new(Verified {
                         groups: groups.map(|_| presented_groups(name, claims.groups.take())),
                         audit_resources: audit_resources(name, &claims),
                         claims,
+                        holder,
                         issuer: name.clone(),
                         revision: *revision,
                         checked_ms,
                     });
+                    if let Some(person) = verified.person(issuer) {
+                        self.people.note(person);
+                    }
                     let tenant = records.tenant_of(&verified.claims.caller);
                     self.verified.insert(sha256, Arc::clone(&verified), tenant);
                     return Ok(verified);

@@ -6,7 +6,7 @@ use aws_lc_rs::digest::{SHA256, digest};
 use twinkeep_audit::call::Resource;
 use twinkeep_core::access_key::AccessKey;
 use twinkeep_core::clock::UnixMs;
-use twinkeep_core::credential::{Credential, CredentialId, JwtIssuers};
+use twinkeep_core::credential::{Credential, CredentialId, JwtIssuers, Offboarding};
 use twinkeep_core::groups::TokenGroups;
 use twinkeep_core::id::TokenId;
 use twinkeep_core::login::{
@@ -14,14 +14,16 @@ use twinkeep_core::login::{
     mac_key_id,
 };
 use twinkeep_core::name::{CallerName, IssuerName};
+use twinkeep_core::record::stamp::Stamp;
 use twinkeep_core::record::{Digest, Record, RestoreRecord};
 use twinkeep_core::state::{Fault, Read, RowMark};
 
 use crate::error::CallError;
-use crate::parse::jwt::keeps_key;
+use crate::parse::jwt::{keeps_key, rules_hash};
 use crate::parse::login_token::MacKey;
 use crate::ports::{ControlPlane, KeyCustody};
 use crate::state::audit_detail::add;
+use crate::state::budget;
 use crate::state::cache::Bounded;
 use crate::state::caller::{PresentedGroups, account};
 use crate::state::records::{Cached, Records, Stamped};
@@ -58,7 +60,8 @@ impl ShortLived {
     /// Looks up the state of authentic claims.
     pub fn of(claims: Claims, records: &Records) -> Result<Self, Fault> {
         let mut reader = Reader { control: &**records.control(), records, rows: Vec::new() };
-        let (is_valid, role) = reader.source(&claims.source)?;
+        let (mut is_valid, role) = reader.source(&claims.source)?;
+        is_valid &= !reader.may_be_offboarded(&claims, role.as_ref())?;
         let (mut is_revoked, mut limit_ms) = (!is_valid, 0);
         let mut expires_ms = claims.max_ms.unwrap_or(UnixMs::MAX);
         for link in claims.parents.iter().chain([&claims.own]) {
@@ -105,9 +108,17 @@ impl ShortLived {
             add(&mut all, "token", self.id());
             self.claims.aws_session.iter().for_each(|name| add(&mut all, "aws-session", name));
             match &self.claims.source {
-                Source::Role { key, .. } => add(&mut all, "login-role", key),
+                Source::Role { key, .. } => {
+                    add(&mut all, "login-role", key);
+                    let issuer = self.groups.as_ref().map(|groups| &groups.token.issuer);
+                    issuer.iter().for_each(|issuer| add(&mut all, "jwt-issuer", issuer));
+                }
                 Source::Token { id, .. } => add(&mut all, "parent-token", id),
                 Source::Jwt { issuer, .. } => add(&mut all, "jwt-issuer", &issuer.0),
+            }
+            if let Some(holder) = &self.claims.holder {
+                add(&mut all, "jwt-subject", &holder.subject);
+                holder.display_name.iter().for_each(|name| add(&mut all, "display-name", name));
             }
             all
         })
@@ -127,7 +138,8 @@ impl ShortLived {
 
     pub(super) fn heap_bytes(&self) -> usize {
         let role = self.role.as_ref().and_then(|role| minicbor::to_vec(role).ok());
-        1344 + role.map_or(0, |bytes| 2 * bytes.len())
+        let holder = self.claims.holder.as_ref().map(|it| 1536 + budget::names_bytes(&it.names));
+        1344 + role.map_or(0, |bytes| 2 * bytes.len()) + holder.unwrap_or(0)
     }
 }
 
@@ -157,6 +169,31 @@ impl Reader<'_> {
         let all = self.records.jwt_issuers()?;
         Ok(all
             .filter(|all| all.issuers.get(name).is_some_and(|(one, _)| keeps_key(one, stored_key))))
+    }
+
+    /// Tells whether a token may lack a name of its holder, and is from the JWT of an issuer at
+    /// which someone was offboarded since.
+    fn may_be_offboarded(
+        &mut self,
+        claims: &Claims,
+        role: Option<&RoleSettings>,
+    ) -> Result<bool, Fault> {
+        let issuer = match (&claims.source, role.map(|role| &role.method)) {
+            (Source::Jwt { issuer: (issuer, ..), .. }, _) => issuer,
+            (_, Some(Method::Jwt(jwt))) => &jwt.issuer,
+            _ => return Ok(false),
+        };
+        self.rows.push(Stamped::now(self.control, Offboarding::mark()));
+        let last_ms = Stamp::Offboarded.get(&*self.control.view(), issuer)?;
+        let (Some(last_ms), Some(holder)) = (last_ms, &claims.holder) else {
+            return Ok(last_ms.is_some());
+        };
+        // A child has its parent's names, so its own age says nothing.
+        if claims.parents.is_empty() && claims.issued_ms > last_ms {
+            return Ok(false);
+        }
+        let Some(all) = self.records.jwt_issuers()? else { return Ok(true) };
+        Ok(all.issuers.get(issuer).is_none_or(|(one, _)| rules_hash(&all, one) != holder.rules))
     }
 
     /// Returns whether the credential behind a token is valid, and its role.
@@ -190,7 +227,11 @@ impl Reader<'_> {
                         == *trust_ms
             }
             (Via::AccessKey(id), Some(Method::Callers(_))) => {
-                self.load::<AccessKey>(id)?.is_some_and(|key| key.revoked_ms.is_none())
+                self.rows.push(Stamped::now(self.control, Offboarding::mark()));
+                match self.load::<AccessKey>(id)?.filter(|key| key.revoked_ms.is_none()) {
+                    Some(key) => !Offboarding::blocks(&*self.control.view(), &key.caller)?,
+                    None => false,
+                }
             }
             _ => false,
         };

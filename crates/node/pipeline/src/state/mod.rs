@@ -15,6 +15,7 @@ pub mod open_keys;
 pub mod orders;
 pub mod page;
 pub mod peers;
+pub mod people;
 pub(crate) mod quota;
 pub(crate) mod rate_limiter;
 pub mod records;
@@ -101,6 +102,11 @@ impl Caches {
     /// Returns the issuers whose stored keys have lately failed to verify a JWT, and when.
     pub fn outdated_key_sets(&self) -> Result<Vec<(IssuerName, UnixMs)>, Fault> {
         Ok(self.records.jwt_issuers()?.map(|all| self.jwts.outdated(&all)).unwrap_or_default())
+    }
+
+    /// Returns the people whose JWTs this node has verified lately.
+    pub fn seen_people(&self) -> &people::SeenPeople {
+        &self.jwts.people
     }
 
     /// Drops all decrypted and derived keys, after the node was sealed.

@@ -18,7 +18,8 @@ use std::sync::atomic::AtomicU32;
 use twinkeep_core::access_key::{AccessKey, AccessKeyId};
 use twinkeep_core::access_point::{ClientKey, ClientKeyId, DeletedClientKeys};
 use twinkeep_core::ca::CaRecord;
-use twinkeep_core::credential::{Credential, CredentialId, JwtIssuers};
+use twinkeep_core::clock::UnixMs;
+use twinkeep_core::credential::{Credential, CredentialId, JwtIssuers, Offboarding};
 use twinkeep_core::groups::{self, Membership};
 use twinkeep_core::id::{Incarnation, InstanceId, KeyId, KeyVersionNumber, Revision, ValueId};
 use twinkeep_core::instance::KeyCount;
@@ -71,6 +72,7 @@ pub struct Records {
     /// Whether each certificate is revoked.
     certificates: Cache<Credential, bool>,
     tokens: Cache<Credential, Credential>,
+    offboardings: Cache<Offboarding, UnixMs>,
     deleted_client_keys: Cache<DeletedClientKeys, DeletedClientKeys>,
     jwt_issuers: Cache<JwtIssuers, JwtIssuers>,
     secrets: Cache<Secret, Secret>,
@@ -201,6 +203,7 @@ impl Records {
             client_keys: Bounded::new("client_keys", RECORDS_CACHED_MAX),
             certificates: Bounded::new("certificates", RECORDS_CACHED_MAX),
             tokens: Bounded::new("tokens", RECORDS_CACHED_MAX),
+            offboardings: Bounded::new("offboardings", RECORDS_CACHED_MAX),
             deleted_client_keys: Bounded::new("deleted_client_keys", 1),
             jwt_issuers: Bounded::new("jwt_issuers", 1),
             secrets: Bounded::with_budget("secrets", budget.secrets, |secret: &Cached<Secret>| {
@@ -422,6 +425,18 @@ impl Records {
         let tenant = only.map_or_else(|| Tenant::of_caller(&own.binding), Tenant::of);
         self.people.insert(id, kept.clone(), tenant);
         Ok(kept)
+    }
+
+    /// Returns the time before which a name's credentials must not have been issued: 0 if it was
+    /// never offboarded, and the end of time while it is. The stamp is that of all offboardings.
+    pub(crate) fn offboarded_until(&self, name: &CallerName) -> Result<(UnixMs, Stamped), Fault> {
+        let until = |record: Option<Offboarding>| {
+            Some(record.map_or(0, |record| record.reinstated_ms.unwrap_or(UnixMs::MAX)))
+        };
+        let tenant = |_: &Offboarding| Tenant::NONE;
+        let found =
+            self.fetch_marked(&self.offboardings, name, Offboarding::mark, tenant, until)?;
+        Ok(found.map(|until_ms| (*until_ms, until_ms.row)).expect("every row gives a time"))
     }
 
     /// Returns the access of a group.

@@ -23,7 +23,7 @@ use crate::state::caller::Caller;
 use crate::state::client_key::ParsedClientKey;
 use crate::state::jwts::Verified;
 use crate::state::logins::ShortLived;
-use crate::state::records::{Cached, CallerCas, Records};
+use crate::state::records::{Cached, CallerCas, Records, Stamped};
 
 const UNKNOWN_TOKEN: Unauthenticated =
     Unauthenticated::Signature("the bearer token is unknown or incomplete");
@@ -39,6 +39,8 @@ pub(crate) struct Authenticated {
     /// When the credential expires.
     pub expires_ms: Option<UnixMs>,
     pub(crate) proof: Proof,
+    /// The state of the offboardings in which none blocked it, once that was checked.
+    pub(super) cleared: Option<Stamped>,
 }
 
 /// The credential, with the state that validated it.
@@ -72,6 +74,10 @@ impl IssuedBy {
 }
 
 impl Authenticated {
+    pub(super) const fn new(name: CallerName, expires_ms: Option<UnixMs>, proof: Proof) -> Self {
+        Self { name, expires_ms, proof, cleared: None }
+    }
+
     pub(super) async fn of(
         peer: &Peer,
         caches: &Caches,
@@ -121,11 +127,11 @@ impl Authenticated {
     ) -> Result<Self, CallError> {
         let name = peer.caller(cluster, now_ms / 1000)?;
         if let Some(id) = peer.access_key() {
-            return Ok(Self { name, expires_ms: None, proof: Proof::AccessKey(id.clone()) });
+            return Ok(Self::new(name, None, Proof::AccessKey(id.clone())));
         }
         if let Principal::ClientKey(signed) = &peer.principal {
             let expires_ms = Some(signed.0.record.not_after_ms);
-            return Ok(Self { name, expires_ms, proof: Proof::ClientKey(signed.0.clone()) });
+            return Ok(Self::new(name, expires_ms, Proof::ClientKey(signed.0.clone())));
         }
         let facts = peer.certificate().ok_or(Unauthenticated::NoCertificate)?;
         let id = CredentialId::Certificate(facts.serial);
@@ -144,11 +150,8 @@ impl Authenticated {
         if trusted.other == Some(generation) {
             caches.old_callers.note(generation, facts.serial, &name, now_ms);
         }
-        Ok(Self {
-            name,
-            expires_ms: Some(facts.not_after_unix.saturating_mul(1000)),
-            proof: Proof::Certificate(facts.serial, is_revoked, IssuedBy { generation, trusted }),
-        })
+        let proof = Proof::Certificate(facts.serial, is_revoked, IssuedBy { generation, trusted });
+        Ok(Self::new(name, Some(facts.not_after_unix.saturating_mul(1000)), proof))
     }
 
     fn of_bearer(
@@ -207,6 +210,9 @@ impl Authenticated {
 
     /// Tells whether the credential is still accepted, apart from its expiry.
     pub(super) fn holds(&self, records: &Records) -> Result<bool, Fault> {
+        if self.is_offboarded(records)? {
+            return Ok(false);
+        }
         Ok(match &self.proof {
             Proof::Certificate(serial, seen, issued_by) => {
                 let id = CredentialId::Certificate(*serial);
@@ -321,11 +327,7 @@ fn token(
     if details.expires_ms <= now_ms {
         return Err(Unauthenticated::TokenExpired.into());
     }
-    Ok(Authenticated {
-        name: details.caller.clone(),
-        expires_ms: Some(details.expires_ms),
-        proof: Proof::Token(token),
-    })
+    Ok(Authenticated::new(details.caller.clone(), Some(details.expires_ms), Proof::Token(token)))
 }
 
 fn known_jwt(
@@ -348,9 +350,6 @@ async fn verify_jwt(bearer: &Presented, caches: &Caches) -> Result<Authenticated
 fn jwt(bearer: &Presented, verified: Arc<Verified>, all: Cached<JwtIssuers>) -> Authenticated {
     *bearer.default_instance.lock() = verified.claims.default_instance;
     bearer.groups.lock().clone_from(&verified.groups);
-    Authenticated {
-        name: verified.claims.caller.clone(),
-        expires_ms: Some(verified.claims.expires_ms),
-        proof: Proof::Jwt(verified, all),
-    }
+    let (name, expires_ms) = (verified.claims.caller.clone(), verified.claims.expires_ms);
+    Authenticated::new(name, Some(expires_ms), Proof::Jwt(verified, all))
 }

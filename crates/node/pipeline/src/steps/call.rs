@@ -386,6 +386,11 @@ impl AdmittedCall {
         self.caller.decide(&Request { permission, ..self.request(subject) }).is_allowed()
     }
 
+    /// Tells whether a statement denies the caller another permission on a subject.
+    pub fn is_denied(&self, permission: Permission, subject: Subject<'_>) -> bool {
+        self.caller.decide(&Request { permission, ..self.request(subject) }).denied_by.is_some()
+    }
+
     /// Returns the caller's roles and policies.
     pub fn binding(&self) -> &Binding {
         &self.caller.binding

@@ -180,6 +180,7 @@ impl Gate {
     ) -> Result<CheckedCaller, CallError> {
         // Read before the state, so that the response never claims a newer index than it reflects.
         let state_index = self.control.applied_index();
+        let authenticated = authenticated.unless_offboarded(&self.caches.records)?;
         let caller = authenticated.access(&self.caches.records)?;
         // Before the permission, because a denied write costs a synced audit record.
         count_for_caller(&self.caches, operation, &caller, authenticated.account(), &*self.clock)?;

@@ -293,6 +293,13 @@ impl Changes {
         let outcome = record
             .outcome
             .completed(&*self.control.view(), call.caller(), &|now| call.allows(now))?;
+        // The request may not name its key, or name it by an alias that is gone.
+        if let Outcome::Applied(Applied::Key(key)) = &outcome {
+            call.audit_record().annotate(|fields| {
+                fields.instance.get_or_insert(key.instance);
+                fields.resolved_key(key.instance, key.id);
+            });
+        }
         let reached = self.control.acknowledged(call.deadline()).await?;
         Ok(Some(match outcome {
             Outcome::Applied(applied) => Done::Applied(applied, reached),

@@ -415,7 +415,9 @@ impl Gate {
 
     /// Returns what the caller learns of an error, with the leader's address.
     pub fn failure(&self, error: &CallError, request: RequestId, method: Method) -> Failure {
-        Failure::new(error, request, method, self.control.leader().map(|leader| leader.address))
+        let leader = self.control.leader().map(|leader| leader.address);
+        let sign_in = self.sign_in_issuers(error, method);
+        Failure { sign_in, ..Failure::new(error, request, method, leader) }
     }
 }
 

@@ -128,7 +128,8 @@ impl Gate {
     fn jwt_holder(&self, bearer: &Presented, refusal: Option<&Unauthenticated>) -> Option<Holder> {
         let refusal = refusal.or(bearer.refusal.get());
         // A forged token does not get a second signature check.
-        if refusal.is_some_and(|refusal| *refusal != Unauthenticated::TokenExpired) {
+        let is_signed = [Unauthenticated::TokenExpired, Unauthenticated::Offboarded];
+        if refusal.is_some_and(|refusal| !is_signed.contains(refusal)) {
             return None;
         }
         let (all, now_ms) = (self.caches.records.jwt_issuers().ok()??, self.clock.unix_ms());

@@ -6,10 +6,10 @@ use std::sync::Arc;
 use twinkeep_core::access::{Role, Scope};
 use twinkeep_core::clock::UnixMs;
 use twinkeep_core::credential::{CredentialId, JwtIssuers};
-use twinkeep_core::id::{InstanceId, TokenId};
+use twinkeep_core::id::InstanceId;
 use twinkeep_core::login::{
-    AuthMount, Claims, DeletedRole, JwtRole, Link, LoginRole, Method, RoleKey, SecretId, Selector,
-    Source, Via, admits,
+    AuthMount, Claims, DeletedRole, JwtHolder, JwtRole, Link, LoginRole, Method, RoleKey, SecretId,
+    Selector, Source, Via, admits,
 };
 use twinkeep_core::name::CallerName;
 use twinkeep_core::record::{Binding, Record as _};
@@ -24,9 +24,9 @@ use super::holder::{Evidence, Holder};
 use super::trails::Attribution;
 use super::{AdmittedCall, Gate, Peer, Principal, aws_session};
 use crate::error::{CallError, Invalid, Unauthenticated};
-use crate::parse::field;
 use crate::parse::jwt::{UNTRUSTED, Unverified};
 use crate::parse::reference::InstanceRef;
+use crate::parse::{field, login_token};
 use crate::ports::Freshness;
 use crate::state::Caches;
 use crate::state::jwts::add_labels;
@@ -57,6 +57,20 @@ const OTHER_ADDRESS: Unauthenticated = Unauthenticated::Signature(
 );
 const OTHER_ENDPOINT: Unauthenticated =
     Unauthenticated::Signature("the token belongs to another instance than this endpoint");
+
+/// What the proof in a login has shown.
+struct Proven {
+    via: Via,
+    /// When the token must expire with its JWT.
+    until_ms: Option<UnixMs>,
+    holder: Option<JwtHolder>,
+}
+
+impl Proven {
+    const fn of(via: Via) -> Self {
+        Self { via, until_ms: None, holder: None }
+    }
+}
 
 /// Returns a refusal, unless the credential may be newer than this node's state.
 pub(super) fn unless_stale(refusal: Unauthenticated, records: &Records) -> CallError {
@@ -124,11 +138,8 @@ fn accept(
     if token.claims.instance().zip(peer.instance).is_some_and(|(own, endpoint)| own != endpoint) {
         return Err(OTHER_ENDPOINT.into());
     }
-    Ok(Authenticated {
-        name: token.claims.caller.clone(),
-        expires_ms: Some(token.expires_ms),
-        proof: Proof::ShortLived(token),
-    })
+    let (name, expires_ms) = (token.claims.caller.clone(), token.expires_ms);
+    Ok(Authenticated::new(name, Some(expires_ms), Proof::ShortLived(token)))
 }
 
 impl Gate {
@@ -168,7 +179,7 @@ impl Gate {
     ) -> Result<Authenticated, CallError> {
         let (records, peer) = (&self.caches.records, &*record.peer);
         let session = request.aws_session.as_ref();
-        let (role, via, proof_ms) = match (&peer.principal, session) {
+        let (role, Proven { via, until_ms, holder }) = match (&peer.principal, session) {
             (Principal::AccessKey(signed), Some(_)) => {
                 record.set_principal(peer.principal(Some(&signed.caller)));
                 let role = role_of(request, peer, records)?;
@@ -178,7 +189,7 @@ impl Gate {
                 let (role, via) = aws_session::assume(role, signed, record, records)?;
                 note_role(record, &role.key, &role.settings.caller);
                 record.annotate(|fields| fields.detail("source-caller", &signed.caller));
-                (role, via, None)
+                (role, Proven::of(via))
             }
             _ => self.check_proof(request, record).await?,
         };
@@ -188,29 +199,27 @@ impl Gate {
             (role, self.clock.unix_ms());
         let [ttl_s, max_ttl_s] = session_s.map_or([settings.ttl_s, settings.max_ttl_s], |s| [s; 2]);
         let after = |seconds: u32| issued_ms + u64::from(seconds) * 1000;
-        let max_ms = (max_ttl_s != 0).then(|| after(max_ttl_s)).into_iter().chain(proof_ms).min();
+        let max_ms = (max_ttl_s != 0).then(|| after(max_ttl_s)).into_iter().chain(until_ms).min();
         let expires_ms = after(ttl_s).min(max_ms.unwrap_or(UnixMs::MAX));
-        let mut random = [0; 16];
-        twinkeep_crypto::random::fill(&mut random)?;
         let claims = Claims {
-            own: Link { id: TokenId::from_bytes(random), expires_ms },
+            own: Link { id: login_token::new_id(self.cluster)?, expires_ms },
             caller: settings.caller,
             source: Source::Role { key, version: (id, generation), via },
             issued_ms,
             max_ms,
             parents: Vec::new(),
             aws_session,
+            holder,
         };
         accept(Arc::new(ShortLived::of(claims, records)?), peer, records)
     }
 
-    /// Finds the role of a login, and checks the secret id or JWT. Also returns the time at which
-    /// the token must expire with its JWT.
+    /// Finds the role of a login, and checks the secret id or JWT.
     async fn check_proof(
         &self,
         request: &v1::LoginRequest,
         record: &PendingRecord,
-    ) -> Result<(LoginRole, Via, Option<UnixMs>), CallError> {
+    ) -> Result<(LoginRole, Proven), CallError> {
         let (records, peer) = (&self.caches.records, &*record.peer);
         let key = mac_key(&*self.caches.logins.custody, records)?;
         let jwt = Some(request.jwt.trim())
@@ -238,7 +247,7 @@ impl Gate {
             return Err(unknown());
         };
         note_role(record, &role.key, &role.settings.caller);
-        let (via, proof_ms) = match (&role.settings.method, &jwt) {
+        let proven = match (&role.settings.method, &jwt) {
             (Method::AppRole(app), None) => {
                 let accessor = key.accessor(role.id, &request.secret_id);
                 let secret =
@@ -251,7 +260,7 @@ impl Gate {
                 {
                     return Err(OTHER_ADDRESS.into());
                 }
-                (Via::Secret(accessor, secret.id), None)
+                Proven::of(Via::Secret(accessor, secret.id))
             }
             (Method::Jwt(wanted), Some(jwt)) => {
                 drop(key);
@@ -259,7 +268,7 @@ impl Gate {
             }
             _ => return Err(unknown()),
         };
-        Ok((role, via, proof_ms))
+        Ok((role, proven))
     }
 
     /// Fails as a login to a role of the JWT's issuer would, if the issuer's keys cannot be loaded.
@@ -281,7 +290,7 @@ impl Gate {
         role: &JwtRole,
         jwt: &Unverified<'_>,
         record: &PendingRecord,
-    ) -> Result<Option<(Via, Option<UnixMs>)>, CallError> {
+    ) -> Result<Option<Proven>, CallError> {
         let records = &self.caches.records;
         // First, so that an issuer that is replaced meanwhile gives a token that is already
         // revoked.
@@ -303,7 +312,8 @@ impl Gate {
         match signed.check_role(role, self.clock.unix_ms()) {
             Ok(until_ms) => {
                 let until_ms = (role.expires_with_jwt || signed.is_extended()).then_some(until_ms);
-                Ok(Some((Via::Jwt(trust_ms, signed.stored_key), until_ms)))
+                let via = Via::Jwt(trust_ms, signed.stored_key);
+                Ok(Some(Proven { via, until_ms, holder: Some(signed.holder(&all)) }))
             }
             Err(cause) => refused(cause),
         }

@@ -48,6 +48,8 @@ pub struct RequestNotes {
     pub action: Option<(&'static str, &'static str)>,
     /// Whether the request asks for an action or path that the front end does not have.
     pub is_unsupported: bool,
+    /// Whether the client left while its body was being read.
+    pub is_abandoned: bool,
     /// The instance that the request is addressed to.
     pub instance: Option<InstanceId>,
     /// The id or alias of its key.
@@ -145,6 +147,7 @@ impl fmt::Debug for RequestAudit {
 
 impl Gate {
     /// Records a request that has ended without a call, if its credential is known.
+    /// [`Code::Cancelled`] means that the client left before the request was complete.
     pub async fn audit_request(&self, request: &RequestAudit, code: Code) {
         for peer in request.senders() {
             // Loads the keys of a JWT's issuer.
@@ -152,7 +155,7 @@ impl Gate {
                 break;
             }
         }
-        self.audit_request_now(request, Some(code));
+        self.audit_request_now(request, Some(code).filter(|code| *code != Code::Cancelled));
     }
 
     /// As [`Self::audit_request`], without loading an issuer's keys. `code` is `None` if the client

@@ -8,6 +8,7 @@ use serde::Serialize;
 use twinkeep_client::{Client, v1};
 
 use super::defaults::Defaults;
+use crate::service::caller_names;
 use crate::ui::effect::{Effect, PendingNodes, durable};
 use crate::ui::exit::Usage;
 use crate::ui::names::Named as _;
@@ -81,12 +82,8 @@ impl Command {
                         ..Default::default()
                     })
                     .await?;
-                return show(
-                    format,
-                    &Listed {
-                        access_keys: response.access_keys.into_iter().map(View::of).collect(),
-                    },
-                );
+                let access_keys = response.access_keys.into_iter().map(View::of).collect();
+                return caller_names::show(client, format, Listed { access_keys }).await;
             }
             Self::RevokeKey { access_key_id } => {
                 let response = client
@@ -174,9 +171,9 @@ impl Show for Listed {
         let row = |key: &View| {
             [
                 &key.access_key_id,
-                &key.caller,
+                &caller_names::label(&key.caller),
                 &key.created,
-                &key.created_by,
+                &caller_names::label(&key.created_by),
                 key.revoked.as_deref().unwrap_or("-"),
             ]
             .map(str::to_owned)

@@ -6,7 +6,7 @@ use serde::Serialize;
 use twinkeep_client::{Client, v1};
 
 use super::defaults::Defaults;
-use crate::service::instance_names;
+use crate::service::{caller_names, instance_names};
 use crate::ui::effect::{Effect, durable};
 use crate::ui::names::Named;
 use crate::ui::output::{Show, columns};
@@ -102,23 +102,20 @@ impl Binding {
     }
 
     fn rows(&self) -> Vec<[String; 3]> {
+        let caller = caller_names::label(&self.caller);
         let policies = self.policy_count.map(|count| {
-            [
-                self.caller.clone(),
-                format!("policies: {count}"),
-                "see `access list-policies`".to_owned(),
-            ]
+            [caller.clone(), format!("policies: {count}"), "see `access list-policies`".to_owned()]
         });
         let none = (self.grants.is_empty() && policies.is_none())
-            .then(|| [self.caller.clone(), "none".to_owned(), String::new()]);
+            .then(|| [caller.clone(), "none".to_owned(), String::new()]);
         let defaults = self.defaults.default_instance_ids.iter();
-        let defaults = defaults.map(|id| {
-            [self.caller.clone(), "default instance".to_owned(), instance_names::label(id)]
-        });
-        let row = |grant: &Grant| [self.caller.clone(), grant.role.to_owned(), grant.scope()];
-        let local = self.local_instance_ids.iter().map(|id| {
-            [self.caller.clone(), "login roles only".to_owned(), instance_names::label(id)]
-        });
+        let defaults = defaults
+            .map(|id| [caller.clone(), "default instance".to_owned(), instance_names::label(id)]);
+        let row = |grant: &Grant| [caller.clone(), grant.role.to_owned(), grant.scope()];
+        let local = self
+            .local_instance_ids
+            .iter()
+            .map(|id| [caller.clone(), "login roles only".to_owned(), instance_names::label(id)]);
         let held = self.grants.iter().map(row).chain(policies).chain(none);
         held.chain(defaults).chain(local).collect()
     }

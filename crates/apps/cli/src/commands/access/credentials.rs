@@ -17,7 +17,7 @@ use super::defaults::Defaults;
 use super::outcome::outcome;
 use super::policies::Holder;
 use crate::context::Context;
-use crate::service::instance_names;
+use crate::service::{caller_names, instance_names};
 use crate::system::private::{private_folder, write_private};
 use crate::ui::duration;
 use crate::ui::effect::PendingNodes;
@@ -70,7 +70,7 @@ pub(crate) enum Command {
     },
     /// List bearer tokens, without their secrets.
     ListTokens(Filter),
-    /// Revoke a bearer token.
+    /// Revoke a bearer token, or a token from a login with its child tokens.
     RevokeToken {
         /// The token's id, which starts with `tok-`.
         token_id: String,
@@ -110,10 +110,12 @@ impl Command {
                 show(format, &Identity::of(caller, context.instance()))
             }
             Self::ListCertificates(filter) => {
-                show(format, &filter.list(client, v1::CredentialType::Certificate).await?)
+                let listed = filter.list(client, v1::CredentialType::Certificate).await?;
+                caller_names::show(client, format, listed).await
             }
             Self::ListTokens(filter) => {
-                show(format, &filter.list(client, v1::CredentialType::Token).await?)
+                let listed = filter.list(client, v1::CredentialType::Token).await?;
+                caller_names::show(client, format, listed).await
             }
             Self::RevokeCertificate { which, only_this, unrecorded } => {
                 let request = match which.parse::<Serial>() {
@@ -334,10 +336,10 @@ impl Show for Listed {
             };
             [
                 &one.id,
-                &one.caller,
+                &caller_names::label(&one.caller),
                 one.expires.as_deref().unwrap_or("-"),
                 one.revoked.as_deref().unwrap_or("-"),
-                &one.created_by,
+                &caller_names::label(&one.created_by),
                 &note,
             ]
             .map(str::to_owned)

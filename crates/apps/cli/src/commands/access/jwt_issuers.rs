@@ -93,6 +93,18 @@ pub(crate) struct Put {
     /// Another claim that audit records show, such as `run_id`. Can be repeated.
     #[arg(long = "audit-claim", value_name = "CLAIM")]
     audit_claims: Vec<String>,
+    /// Let people sign in with `twinkeep login ADDRESS`, as this public client of the provider. It
+    /// must be an audience. Nodes show it and the issuer's URL to anyone.
+    #[arg(long, value_name = "ID", value_parser = not_empty, conflicts_with = "logins_only")]
+    login_client_id: Option<String>,
+    /// A scope that `twinkeep login` requests besides `openid`, such as `offline_access`. Can be
+    /// repeated.
+    #[arg(long = "login-scope", value_name = "SCOPE", requires = "login_client_id")]
+    login_scopes: Vec<String>,
+    /// The client secret of a desktop client at Google, which is not confidential. Nodes show it to
+    /// anyone.
+    #[arg(long, value_name = "TEXT", value_parser = not_empty, requires = "login_client_id")]
+    login_public_secret: Option<String>,
     /// Store only these rules and settings, and remove the issuer's others.
     #[arg(long)]
     replace: bool,
@@ -157,6 +169,11 @@ impl Put {
             groups_claim: self.groups_claim.unwrap_or_default(),
             display_claim: self.display_claim.unwrap_or_default(),
             audit_claims: self.audit_claims,
+            login_client: self.login_client_id.map(|client_id| v1::LoginClient {
+                client_id,
+                scopes: self.login_scopes,
+                public_secret: self.login_public_secret.unwrap_or_default(),
+            }),
         })
     }
 }
@@ -219,7 +236,7 @@ impl Command {
                     .await?;
                 ensure!(
                     !has_claims || response.issuer.as_ref().is_some_and(selects_claims),
-                    "the issuer was stored without its groups, display and audit claims; upgrade \
+                    "the issuer was stored without its claims and login client; upgrade \
                      the nodes, raise the cluster version, and run this command again"
                 );
                 show(format, outcome!(response, View::of(response.issuer.unwrap_or_default())))
@@ -261,6 +278,12 @@ struct View {
     display_claim: String,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     audit_claims: Vec<String>,
+    #[serde(skip_serializing_if = "String::is_empty")]
+    login_client_id: String,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    login_scopes: Vec<String>,
+    #[serde(skip_serializing_if = "String::is_empty")]
+    login_public_secret: String,
     rules: Vec<Rule>,
 }
 
@@ -275,10 +298,15 @@ impl View {
             groups_claim,
             display_claim,
             audit_claims,
+            login_client,
             rules,
             ..
         } = issuer;
+        let login = login_client.unwrap_or_default();
         Self {
+            login_client_id: login.client_id,
+            login_scopes: login.scopes,
+            login_public_secret: login.public_secret,
             name,
             issuer,
             audiences,
@@ -311,6 +339,9 @@ impl Show for View {
             ("groups claim", &self.groups_claim),
             ("displays", &self.display_claim),
             ("audits", &self.audit_claims.join(", ")),
+            ("login client", &self.login_client_id),
+            ("login scopes", &self.login_scopes.join(", ")),
+            ("login secret", &self.login_public_secret),
         ] {
             if !text.is_empty() {
                 writeln!(out, "{label:12} {text}")?;

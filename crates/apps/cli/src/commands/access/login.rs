@@ -5,11 +5,13 @@ use std::path::{Path, PathBuf};
 
 use anyhow::bail;
 use serde::Serialize;
+use twinkeep_client::contexts::is_sign_in;
 use twinkeep_client::v1::RenewalOutcome as Outcome;
 use twinkeep_client::{Client, Error, v1};
 
 use super::credential_file::{check_writable, read_secret, write_secret};
 use super::outcome::outcome;
+use super::sign_in;
 use crate::commands::context::edit::Edit;
 use crate::context::file::Config;
 use crate::context::{Context, Source};
@@ -19,8 +21,14 @@ use crate::ui::output::{Format, Show, named_file, plain, show, shown, time};
 use crate::ui::parse::not_empty;
 
 #[derive(Debug, clap::Args)]
-#[command(group = clap::ArgGroup::new("proof").required(true))]
+#[command(group = clap::ArgGroup::new("proof"))]
+#[command(group = clap::ArgGroup::new("for_role")
+    .args(["secret_id_file", "jwt_file", "mount", "instance", "cluster_wide", "out"])
+    .multiple(true)
+    .requires("proof"))]
 pub(crate) struct Login {
+    #[command(flatten)]
+    at_provider: sign_in::AtProvider,
     /// The role id of an AppRole.
     #[arg(long, group = "proof", requires = "secret_id_file")]
     role_id: Option<String>,
@@ -45,20 +53,15 @@ pub(crate) struct Login {
 
 impl Login {
     pub(crate) async fn run(self, context: &Context) -> anyhow::Result<()> {
+        if self.role_id.is_none() && self.role.is_none() {
+            return Box::pin(self.at_provider.run(context)).await;
+        }
         let (name, path) = match self.out {
             Some(path) => (None, path),
             None => {
                 let name = token_context(context)?;
                 let path = context.file_path()?.with_extension(format!("{name}.token"));
-                let stored = Config { token_file: Some(path.clone()), ..Config::default() };
-                let used = context.selector().with_environment_token(stored).token_file;
-                if used.as_ref() != Some(&path) {
-                    bail!(Usage(
-                        "$TWINKEEP_TOKEN_FILE would override the new token; unset it, or pass \
-                         --out \"$TWINKEEP_TOKEN_FILE\""
-                            .to_owned()
-                    ));
-                }
+                check_used(context, &path)?;
                 (Some(name), path)
             }
         };
@@ -96,6 +99,19 @@ impl Login {
     }
 }
 
+/// Refuses to store a token that commands would not use.
+pub(super) fn check_used(context: &Context, path: &Path) -> anyhow::Result<()> {
+    let stored = Config { token_file: Some(path.to_owned()), ..Config::default() };
+    if context.selector().with_environment_token(stored).token_file.as_deref() != Some(path) {
+        bail!(Usage(
+            "$TWINKEEP_TOKEN_FILE would override the new token; unset it, or for a role pass --out \
+             \"$TWINKEEP_TOKEN_FILE\""
+                .to_owned()
+        ));
+    }
+    Ok(())
+}
+
 /// Returns the current context, unless a token would replace its certificate.
 fn token_context(context: &Context) -> anyhow::Result<String> {
     match context.load(None)? {
@@ -111,6 +127,9 @@ fn token_context(context: &Context) -> anyhow::Result<String> {
 
 /// Revokes the token of the call.
 pub(crate) async fn logout(context: &Context) -> anyhow::Result<()> {
+    if let Some(path) = context.effective()?.token_file.filter(|path| is_sign_in(path)) {
+        return Box::pin(sign_in::logout(context, &path)).await;
+    }
     let client = context.client()?;
     // A stored token may be shared with applications.
     let token = client.get_caller_identity(Default::default()).await?.login_token;

@@ -11,11 +11,15 @@ mod jwt_issuers;
 mod local_access;
 pub(crate) mod login;
 mod login_roles;
+mod offboarding;
 mod outcome;
 mod own_allows;
+mod people;
 mod policies;
 mod revoke;
 mod secret_ids;
+pub(crate) mod sign_in;
+mod usable;
 mod vault_file;
 mod who_can;
 
@@ -28,7 +32,7 @@ use self::issue::Issue;
 use self::revoke::Revoke;
 use crate::commands::scope::Scope;
 use crate::context::Context;
-use crate::service::{instance_names, lookup};
+use crate::service::{caller_names, instance_names, lookup};
 use crate::ui::names::Named;
 use crate::ui::output::show;
 use crate::ui::parse::not_empty;
@@ -51,6 +55,9 @@ pub(crate) enum Access {
     Policies(policies::Command),
     /// List the callers that can use or manage a key or secret, or could give themselves access.
     WhoCan(who_can::WhoCan),
+    People(people::People),
+    /// List the keys and secrets that you can use, in all instances.
+    ListUsable,
     #[command(flatten)]
     Credentials(credentials::Command),
     #[command(flatten)]
@@ -65,6 +72,8 @@ pub(crate) enum Access {
     OwnToken(login::Command),
     #[command(flatten)]
     Keys(access_keys::Command),
+    #[command(flatten)]
+    Offboarding(offboarding::Command),
 }
 
 /// The role to grant, its caller and its scope.
@@ -117,18 +126,22 @@ impl Access {
             Self::Keys(command) => return command.run(&client, context.format()).await,
             Self::Policies(command) => return command.run(&client, context.format()).await,
             Self::WhoCan(command) => return command.run(&client, context.format()).await,
+            Self::People(command) => return command.run(&client, context.format()).await,
+            Self::ListUsable => return usable::run(&client, context.format()).await,
             Self::Credentials(command) => return command.run(&client, context).await,
             Self::JwtIssuers(command) => return command.run(&client, context.format()).await,
             Self::LoginRole(command) => return command.run(&client, context.format()).await,
             Self::SecretId(command) => return command.run(&client, context.format()).await,
             Self::OwnToken(command) => return command.run(&client, context.format()).await,
+            Self::Offboarding(command) => return command.run(&client, context.format()).await,
             Self::Revoke(revoke) => return revoke.run(context, &client).await,
             Self::SetDefaultInstances(set) => return set.run(&client, context.format()).await,
             Self::List => all(&client).await?,
         };
         instance_names::load(&client, context.format()).await;
         let bindings = bindings.iter().map(Binding::of).collect();
-        show(context.format(), &Bindings { bindings, durability, revoked: None })
+        let bindings = Bindings { bindings, durability, revoked: None };
+        caller_names::show(&client, context.format(), bindings).await
     }
 }
 

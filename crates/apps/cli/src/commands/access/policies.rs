@@ -16,7 +16,7 @@ use twinkeep_migrate::vault_policy::is_vault_policy;
 use super::outcome::{Deleted, outcome};
 use super::{Grant, vault_file};
 use crate::commands::scope::Scope;
-use crate::service::{instance_names, overwrite};
+use crate::service::{caller_names, instance_names, overwrite};
 use crate::ui::exit::Usage;
 use crate::ui::output::{Format, Show, columns, named_file, safe_json, show, shown};
 use crate::ui::parse::not_empty;
@@ -279,7 +279,7 @@ impl Command {
                     !is_cluster_wide || target.instance_id.is_empty() && target.key_id.is_empty()
                 });
                 instance_names::load(client, format).await;
-                show(format, &Listed { policies })
+                caller_names::show(client, format, Listed { policies }).await
             }
             Self::Explain {
                 caller,
@@ -294,7 +294,7 @@ impl Command {
                 destination_instance,
             } => {
                 let request = v1::ExplainAccessRequest {
-                    caller,
+                    caller: caller.clone(),
                     action,
                     groups,
                     instance_id: scope.instance().to_owned(),
@@ -308,6 +308,7 @@ impl Command {
                 };
                 let response = client.explain_access(request).await?;
                 let explained = Explained {
+                    caller,
                     allowed: response.allowed,
                     explanation: response.explanation,
                     role: response.role.as_ref().map(Grant::of),
@@ -315,7 +316,7 @@ impl Command {
                     statement_number: Some(response.statement_number).filter(|number| *number != 0),
                     statement: serde_json::from_str(&response.statement).ok(),
                 };
-                show(format, &explained)
+                caller_names::show(client, format, explained).await
             }
         }
     }
@@ -521,7 +522,7 @@ impl Show for Listed {
                     .to_string()
             };
             [
-                format!("{kind} {caller}{key_id}{secret_name}"),
+                format!("{kind} {}{key_id}{secret_name}", caller_names::label(caller)),
                 name.clone(),
                 instance_names::label(scope),
                 count("Allow"),
@@ -538,6 +539,8 @@ impl Show for Listed {
 
 #[derive(Serialize)]
 struct Explained {
+    #[serde(skip)]
+    caller: String,
     allowed: bool,
     explanation: String,
     role: Option<Grant>,
@@ -549,6 +552,10 @@ struct Explained {
 impl Show for Explained {
     fn table(&self, out: &mut dyn Write) -> io::Result<()> {
         writeln!(out, "{}: {}", if self.allowed { "allowed" } else { "denied" }, self.explanation)?;
+        let caller = caller_names::label(&self.caller);
+        if caller != self.caller {
+            writeln!(out, "caller       {caller}")?;
+        }
         self.policy
             .iter()
             .try_for_each(|policy| writeln!(out, "policy       {}", policy.describe()))?;

@@ -8,7 +8,8 @@ use twinkeep_client::{Client, v1};
 
 use super::Grant;
 use super::policies::Holder;
-use crate::ui::output::{Format, Show, plain, show};
+use crate::service::caller_names;
+use crate::ui::output::{Format, Show, plain};
 use crate::ui::parse::not_empty;
 
 /// The key or secret whose callers are listed.
@@ -42,7 +43,7 @@ impl WhoCan {
                 entries: one.entries.into_iter().map(Entry::of).collect(),
             }));
             if page.next_page_token.is_empty() {
-                return show(format, &Listed { callers });
+                return caller_names::show(client, format, Listed { callers }).await;
             }
             request.page_token = page.next_page_token;
         }
@@ -113,7 +114,7 @@ impl Show for Listed {
     fn table(&self, out: &mut dyn Write) -> io::Result<()> {
         const ACTIONS_PER_LINE: usize = 5;
         for Caller { caller, entries } in &self.callers {
-            writeln!(out, "{}", plain(caller))?;
+            writeln!(out, "{}", plain(&caller_names::label(caller)))?;
             let mut line = |kind: &str, text: String| writeln!(out, "  {kind:7} {}", plain(&text));
             for entry in entries {
                 let mark = if entry.conditional { "(conditional) " } else { "" };

@@ -56,6 +56,7 @@ impl Approve {
                 "the request belongs to cluster {cluster}, which is not the one that you are \
                  connected to"
             );
+            crate::service::caller_names::load(client, request).await;
             eprintln!("{}\n", request.change());
         }
         let question = match requests.len() {

@@ -12,8 +12,8 @@ use twinkeep_core::approvals::ApprovalId;
 
 use self::view::{Listed, Request};
 use crate::context::Context;
-use crate::service::instance_names;
-use crate::ui::output::{said, show};
+use crate::service::{caller_names, instance_names};
+use crate::ui::output::said;
 
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum Approval {
@@ -61,11 +61,14 @@ impl Approval {
             Self::Rules(command) => command.run(&connect(context).await?, format).await,
             Self::Approve(approve) => approve.run(&connect(context).await?, format).await,
             Self::List => {
-                let all = connect(context).await?.all_approvals(Default::default()).await?;
-                show(format, &Listed::of(all)?)
+                let client = connect(context).await?;
+                let all = client.all_approvals(Default::default()).await?;
+                caller_names::show(&client, format, Listed::of(all)?).await
             }
             Self::Show(Id { id }) => {
-                show(format, &Request::of(connect(context).await?.approval(&id).await?)?)
+                let client = connect(context).await?;
+                let request = Request::of(client.approval(&id).await?)?;
+                caller_names::show(&client, format, request).await
             }
             Self::SetReason(SetReason { request: Id { id }, reason }) => {
                 let request = v1::SetApprovalReasonRequest {

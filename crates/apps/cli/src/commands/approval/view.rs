@@ -1,4 +1,5 @@
-//! Shows approval requests. The description of a change comes only from the bytes that are signed.
+//! Shows approval requests. The description of a change comes only from the bytes that are signed,
+//! apart from the display names beside its callers.
 
 use std::io::{self, Write};
 
@@ -6,11 +7,11 @@ use anyhow::Context as _;
 use serde::Serialize;
 use twinkeep_client::v1;
 use twinkeep_console::formats::approval::{
-    Risk, lines, may_be_renewable, split_preview, statement,
+    Risk, is_caller, lines, may_be_renewable, split_preview, statement,
 };
 use twinkeep_core::approvals::Statement;
 
-use crate::service::instance_names;
+use crate::service::{caller_names, instance_names};
 use crate::ui::output::{Show, columns, plain, time};
 
 #[derive(Serialize)]
@@ -57,12 +58,17 @@ impl Request {
 
     /// Describes what an approver signs, with control characters escaped.
     pub(super) fn change(&self) -> String {
+        let requester = caller_names::label(&self.requester);
         let mut text = vec![
             format!("request      {}", self.approval_id),
             format!("cluster      {}", self.statement.cluster),
             format!("expires      {}", self.expires),
-            format!("change       {} asks to {}", self.requester, words(&self.operation)),
+            format!("change       {requester} asks to {}", words(&self.operation)),
         ];
+        for (_, caller) in self.fields.iter().filter(|(path, _)| is_caller(path)) {
+            let label = caller_names::label(caller);
+            text.extend((label != *caller).then(|| format!("concerns     {label}")));
+        }
         if !self.reason.is_empty() {
             text.push(format!("reason       {}", plain(&self.reason)));
         }
@@ -153,7 +159,8 @@ impl Show for Listed {
             let status = if one.approved { "approved" } else { "waiting" };
             let change = words(&one.operation);
             let id = one.approval_id.as_str();
-            [id, &one.requester, &change, one.target(), status, &one.expires, &one.reason]
+            let requester = caller_names::label(&one.requester);
+            [id, &requester, &change, one.target(), status, &one.expires, &one.reason]
                 .map(str::to_owned)
         };
         let rows: Vec<_> = self.approvals.iter().map(row).collect();
@@ -179,15 +186,19 @@ impl Progress {
         let (signed, required) = (self.approved_by.len(), self.required as usize);
         let mut text = format!("{signed} of {required} signatures");
         if signed > 0 {
-            text += &format!(" ({})", self.approved_by.join(", "));
+            text += &format!(" ({})", labels(&self.approved_by));
         }
         if signed + self.waiting_for.len() < required {
             text += "; the requester cannot sign, so another caller must make this change";
         } else if signed < required {
-            text += &format!("; {} can sign", self.waiting_for.join(", "));
+            text += &format!("; {} can sign", labels(&self.waiting_for));
         }
         text
     }
+}
+
+fn labels(callers: &[String]) -> String {
+    Vec::from_iter(callers.iter().map(|caller| caller_names::label(caller))).join(", ")
 }
 
 pub(super) fn scope(instance_id: &str) -> String {

@@ -1,15 +1,16 @@
 //! `twinkeep audit search`.
 
 use std::io::{self, BufWriter, Stdout, Write as _};
+use std::num::NonZeroU64;
 
 use anyhow::{Context as _, ensure};
 use clap::builder::NonEmptyStringValueParser as NonEmpty;
 use twinkeep_audit::Filter;
-use twinkeep_client::audit::{Group, Grouper};
+use twinkeep_client::audit::{Group, Grouper, Searched};
 use twinkeep_client::v1;
-use twinkeep_core::id::RequestId;
+use twinkeep_core::id::{RequestId, TokenId};
+use twinkeep_core::name::{CallerName, InvalidGrantee};
 use twinkeep_core::secret::SecretName;
-use twinkeep_delivery::Found;
 
 use super::bucket::Credential;
 use super::values;
@@ -21,8 +22,9 @@ use crate::ui::yaml;
 
 /// Search the audit records of all nodes, or of a bucket, in time order.
 ///
-/// Attempts of one call at several nodes are shown together. If a node cannot be searched, it is
-/// named, and the exit code is 5.
+/// Attempts of one call at several nodes are shown together. The records of former nodes and pruned
+/// periods are read from the bucket that they were delivered to. If any may be missing, the command
+/// says which, and the exit code is 5.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Search {
     /// Calls that name this key, by id or alias.
@@ -37,6 +39,16 @@ pub(crate) struct Search {
     /// Calls by this caller, including its AssumeRole logins.
     #[arg(long, value_parser = NonEmpty::new())]
     caller: Option<String>,
+    /// Calls by this person: a caller, a JWT's subject or a display name. Includes the calls with
+    /// their login tokens.
+    #[arg(long, value_name = "NAME", value_parser = NonEmpty::new())]
+    person: Option<String>,
+    /// Calls that this group allowed or denied, as group:ISSUER:NAME.
+    #[arg(long, value_parser = group)]
+    group: Option<CallerName>,
+    /// Calls with this token, and the login that issued it.
+    #[arg(long, value_name = "ID")]
+    token_id: Option<TokenId>,
     /// Calls in this instance, by id or name.
     #[arg(long, value_parser = NonEmpty::new())]
     instance: Option<String>,
@@ -53,11 +65,18 @@ pub(crate) struct Search {
     /// Before this time.
     #[arg(long, value_name = "WHEN", value_parser = values::past_ms)]
     until: Option<u64>,
+    /// Print only this many of the newest calls, newest first. Reads no delivered records.
+    #[arg(long, value_name = "COUNT", conflicts_with = "bucket")]
+    newest: Option<NonZeroU64>,
     /// Search this bucket instead, without a cluster. Keys and instances must then be given by id.
     #[arg(long, value_name = "URL")]
     bucket: Option<String>,
     #[command(flatten)]
     credential: Credential,
+}
+
+fn group(text: &str) -> Result<CallerName, InvalidGrantee> {
+    CallerName::parse_grantee(text).ok().filter(CallerName::is_group).ok_or(InvalidGrantee::Group)
 }
 
 /// Takes `generate-data-key` for `GenerateDataKey`. A mistyped name would find nothing.
@@ -113,7 +132,8 @@ impl Search {
         };
         out.out.flush()?;
         if out.calls == 0 {
-            eprintln!("twinkeep: no record matches");
+            let part = if problems.is_empty() { "" } else { " in the part that was searched" };
+            eprintln!("twinkeep: no record matches{part}");
         }
         problems.iter().for_each(|problem| {
             eprintln!("twinkeep: the result is incomplete: {}", plain(problem))
@@ -122,7 +142,6 @@ impl Search {
     }
 
     async fn at_nodes(self, context: &Context, out: &mut Printer) -> anyhow::Result<Vec<String>> {
-        let since_unix_ms = self.since.unwrap_or(0);
         let request = v1::SearchAuditRequest {
             instance_id: self.instance.unwrap_or_default(),
             key_id: self.key.unwrap_or_default(),
@@ -131,30 +150,25 @@ impl Search {
             outcome: self.outcome.unwrap_or_default(),
             secret_name: self.secret_name.map(|name| name.to_string()).unwrap_or_default(),
             request_id: self.request_id.map(|id| id.to_string()).unwrap_or_default(),
-            since_unix_ms,
+            person: self.person.unwrap_or_default(),
+            group: self.group.map(|name| name.to_string()).unwrap_or_default(),
+            token_id: self.token_id.map(|id| id.to_string()).unwrap_or_default(),
+            since_unix_ms: self.since.unwrap_or(0),
             until_unix_ms: self.until.unwrap_or(0),
-            min_state_index: 0,
+            newest_first: self.newest.is_some(),
+            ..Default::default()
         };
         let mut search = context.client()?.search_audit_everywhere(request).await?;
-        while let Some(group) = search.next().await {
+        while self.newest.is_none_or(|count| out.calls < count.get())
+            && let Some(group) = search.next().await
+        {
             out.print(&group)?;
         }
-        out.out.flush()?;
-        let retained_ms = search.nodes().map(|node| node.retained_since_unix_ms).max();
-        if let Some(retained_ms) = retained_ms.filter(|retained_ms| *retained_ms > since_unix_ms) {
-            eprintln!(
-                "twinkeep: nodes no longer have all records from before {}; search those with \
-                 --bucket",
-                time(retained_ms)
-            );
-        }
-        let failed =
-            search.nodes().filter_map(|searched| Some((&searched.node, searched.error.as_ref()?)));
-        Ok(failed
-            .map(|(node, error)| {
-                format!("node {} at {} was not searched: {error}", node.node_id, node.address)
-            })
-            .collect())
+        let failed = search.nodes().filter_map(|Searched { node, error, .. }| {
+            let error = error.as_ref()?;
+            Some(format!("node {} at {} was not searched: {error}", node.node_id, node.address))
+        });
+        Ok(failed.chain(search.gaps().iter().map(gap_text)).collect())
     }
 
     async fn in_bucket(self, url: &str, out: &mut Printer) -> anyhow::Result<Vec<String>> {
@@ -171,6 +185,9 @@ impl Search {
             secret: self.secret_name,
             request: self.request_id,
             caller: self.caller,
+            person: self.person,
+            group: self.group,
+            token: self.token_id,
             operation: self.operation,
             outcome: self.outcome,
             time: Filter::between(self.since.unwrap_or(0), self.until.unwrap_or(0)),
@@ -179,10 +196,13 @@ impl Search {
         let mut search = twinkeep_delivery::Search::start(&bucket, filter)
             .await
             .context("cannot search the bucket")?;
+        eprintln!(
+            "twinkeep: `twinkeep audit verify` tells for which period the bucket is complete"
+        );
         let (mut grouper, mut problems, mut is_finished) = (Grouper::default(), Vec::new(), false);
         while !is_finished {
             match search.next().await {
-                Ok(Some(found)) => grouper.push(record(found)),
+                Ok(Some(found)) => grouper.push(found.into()),
                 Ok(None) => is_finished = true,
                 Err(error) => {
                     problems.push(error.to_string());
@@ -197,37 +217,26 @@ impl Search {
     }
 }
 
-fn record(found: Found) -> v1::AuditRecord {
-    let Found {
-        json,
-        time_unix_ns,
-        node,
-        sequence,
-        request,
-        instance,
-        caller,
-        operation,
-        outcome,
-        client_trace,
-        resources,
-        count,
-    } = found;
-    let instance_id = instance.map(|id| id.to_string()).unwrap_or_default();
-    v1::AuditRecord {
-        json,
-        time_unix_ns,
-        node_id: node,
-        sequence,
-        request_id: request,
-        instance_id,
-        caller,
-        operation,
-        outcome,
-        client_trace,
-        resources,
-        count,
-        code: 0,
-    }
+fn gap_text(gap: &v1::AuditGap) -> String {
+    let (node, until) = (gap.node_id, || time(gap.until_unix_ms));
+    let missing = match gap.cause() {
+        v1::AuditGapCause::Pruned => {
+            format!("node {node} has deleted records from before {}", until())
+        }
+        v1::AuditGapCause::FormerNode => {
+            format!("former node {node} may have recorded calls until {}", until())
+        }
+        v1::AuditGapCause::Restore => {
+            format!("the nodes have no records from before the restore at {}", until())
+        }
+        v1::AuditGapCause::Unspecified => {
+            return "the searched nodes cannot confirm that it is complete, because their release \
+                    reports neither former nodes nor restores; upgrade a node"
+                .to_owned();
+        }
+    };
+    let problem = Some(gap.problem.as_str()).filter(|problem| !problem.is_empty());
+    format!("{missing}: {}", problem.unwrap_or("the delivered ones were not searched"))
 }
 
 struct Printer {

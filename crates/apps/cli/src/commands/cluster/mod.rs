@@ -107,7 +107,7 @@ pub(crate) enum Online {
         /// Confirm the removal. The node id is never reused.
         #[arg(long)]
         yes: bool,
-        /// Remove the node even if it cannot deliver its audit records.
+        /// Remove the node even if it is down or cannot deliver its audit records.
         #[arg(long)]
         skip_audit_flush: bool,
     },

@@ -9,7 +9,7 @@ use twinkeep_client::{Client, Error, v1};
 
 use self::view::{Described, KeyView, Versions};
 use crate::context::Context;
-use crate::service::{instance_names, lookup};
+use crate::service::{caller_names, instance_names, lookup};
 use crate::ui::listing::Listing;
 use crate::ui::long_list::LongList;
 use crate::ui::names::Named;
@@ -152,7 +152,9 @@ impl Key {
                 Described::changed(response.key, response.durability)?
             }
             Self::Describe(Which { key }) => {
-                Described::of(describe_with_secrets(&client, key).await?)?
+                let described = Described::of(describe_with_secrets(&client, key).await?)?;
+                instance_names::load(&client, format).await;
+                return caller_names::show(&client, format, described).await;
             }
             Self::Versions(Which { key }) => {
                 return show(

@@ -7,8 +7,8 @@ use anyhow::Context as _;
 use serde::Serialize;
 use twinkeep_client::v1;
 
-use crate::service::instance_names;
 use crate::service::lookup::NO_KEY;
+use crate::service::{caller_names, instance_names};
 use crate::ui::effect::{Effect, durable};
 use crate::ui::long_list::Entry;
 use crate::ui::names::Named;
@@ -62,6 +62,8 @@ pub(super) struct KeyView {
     state: &'static str,
     description: String,
     created: String,
+    #[serde(skip_serializing_if = "String::is_empty")]
+    created_by: String,
     revision: u64,
     #[serde(skip_serializing_if = "Option::is_none")]
     primary_version: Option<VersionView>,
@@ -167,6 +169,7 @@ impl KeyView {
             state: v1::KeyState::name(key.state),
             description: key.description.clone(),
             created: time(key.created_unix_ms),
+            created_by: key.created_by.clone(),
             revision: key.revision,
             primary_version: key.primary_version.as_ref().map(VersionView::of),
             algorithms: key.algorithms.iter().map(|&number| v1::Algorithm::name(number)).collect(),
@@ -255,6 +258,9 @@ impl Show for Described {
             writeln!(out, "description  {}", plain(&key.description))?;
         }
         writeln!(out, "created      {}", key.created)?;
+        if !key.created_by.is_empty() {
+            writeln!(out, "created by   {}", caller_names::label(&key.created_by))?;
+        }
         let rotation = |days| match &key.next_rotation {
             Some(next) => format!("every {days} d, next {next}"),
             None => format!("every {days} d, paused while the key is not enabled"),

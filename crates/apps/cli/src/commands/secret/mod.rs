@@ -26,7 +26,7 @@ use twinkeep_client::v1;
 use self::value::Password;
 use self::view::{Changed, Described, NO_SECRET, Version, Versions};
 use crate::context::Context;
-use crate::service::instance_names;
+use crate::service::{caller_names, instance_names};
 use crate::ui::effect::effect;
 use crate::ui::output::{Sink, show};
 use crate::ui::parse::not_empty;
@@ -153,15 +153,14 @@ impl Secret {
                 let response =
                     client.describe_secret(about!(which, DescribeSecretRequest {})).await?;
                 instance_names::load(&client, format).await;
-                return show(
-                    format,
-                    &Described::of(response.secret.context(NO_SECRET)?, response.versions),
-                );
+                let secret = response.secret.context(NO_SECRET)?;
+                let described = Described::of(secret, response.versions);
+                return caller_names::show(&client, format, described).await;
             }
             Self::Versions(which) => {
                 let response =
                     client.describe_secret(about!(which, DescribeSecretRequest {})).await?;
-                return show(format, &Versions::of(response.versions));
+                return caller_names::show(&client, format, Versions::of(response.versions)).await;
             }
             Self::Update(update) => update.run(&client).await?,
             Self::ReEncrypt { which, key } => {

@@ -9,7 +9,7 @@ use twinkeep_client::v1;
 
 use super::rotation::RotationView;
 use super::settings::SettingsView;
-use crate::service::instance_names;
+use crate::service::{caller_names, instance_names};
 use crate::ui::effect::{Effect, durable};
 use crate::ui::names::Named as _;
 use crate::ui::output::{Show, columns, plain, time};
@@ -69,7 +69,7 @@ impl View {
             ("current", self.current_version_id.clone()),
             ("versions", self.settings.text()),
             ("revision", self.revision.to_string()),
-            ("created", format!("{} by {}", self.created, self.created_by)),
+            ("created", format!("{} by {}", self.created, caller_names::label(&self.created_by))),
             ("updated", self.updated.clone()),
             ("deletion", self.deletion.clone().unwrap_or_default()),
             ("policy", if self.has_policy { "yes" } else { "" }.to_owned()),
@@ -217,7 +217,7 @@ impl Show for Versions {
                 &version.version_id,
                 &version.stages.join(","),
                 &version.created,
-                &version.created_by,
+                &caller_names::label(&version.created_by),
                 &version.key_id,
                 &version.state_text(),
             ]

@@ -4,7 +4,10 @@
 use twinkeep_client::v1;
 use twinkeep_core::access::Permission as P;
 
-use crate::formats::approval::{Risk, lines, may_be_renewable, split_preview, statement};
+use super::caller;
+use crate::formats::approval::{
+    Risk, is_caller, lines, may_be_renewable, split_preview, statement,
+};
 use crate::pages::directory::Directory;
 use crate::problem::{Problem, Result};
 use crate::request::{On, Reply, Request, done};
@@ -20,7 +23,7 @@ pub(crate) async fn list(r: &Request<'_>) -> Result<Reply> {
         let href = url("access/approval", &[("id", &one.approval_id)]);
         row![
             Cell::name(&one.operation, &one.approval_id, &href),
-            &one.requester,
+            caller::link(&one.requester),
             &one.reason,
             directory.scope(&one.instance_id),
             status(one),
@@ -58,7 +61,7 @@ async fn rules(r: &Request<'_>, directory: &Directory) -> Result<Vec<Block>> {
         row![
             directory.scope(&rule.instance_id),
             rule.required.to_string(),
-            Cell::Chips(rule.approvers.into_iter().map(|one| one.caller).collect()),
+            caller::links(rule.approvers.iter().map(|one| &one.caller)),
         ]
     });
     let headings = [t!("access-scope"), t!("approvals-required"), t!("approvals-approvers")];
@@ -74,11 +77,13 @@ pub(crate) async fn show(r: &Request<'_>) -> Result<Reply> {
     let call = &signed.call;
     let mut change = vec![facts![
         (t!("approvals-change"), &call.operation),
-        (t!("approvals-requester"), call.requester.as_str()),
+        (t!("approvals-requester"), caller::link(call.requester.as_str())),
         (t!("approvals-reason"), &request.reason),
         (t!("created"), time(signed.created_ms)),
         (t!("expires"), time(signed.expires_ms)),
     ]];
+    let named = call.fields.iter().filter(|(path, _)| is_caller(path));
+    change.extend(named.map(|(_, name)| facts![(t!("caller"), caller::link(name))]));
     change.extend(Risk::of(call).map(|risk| Block::note(Tone::Warn, warning(risk))));
     let renewable = may_be_renewable(&call.operation, &call.fields);
     change.extend(renewable.map(|is_renewable| match is_renewable {
@@ -123,8 +128,8 @@ fn signatures(request: &v1::PendingApproval, directory: &Directory) -> Card {
         row![
             scope,
             one.required.to_string(),
-            Cell::Chips(one.approved_by.clone()),
-            Cell::Chips(one.waiting_for.clone()),
+            caller::links(&one.approved_by),
+            caller::links(&one.waiting_for),
         ]
     });
     let headings = [

@@ -8,7 +8,7 @@ use crate::pages::audit;
 use crate::pages::directory::Directory;
 use crate::problem::{Problem, Result};
 use crate::request::{On, Reply, Request};
-use crate::view::{Action, Card, Cell, Page, url};
+use crate::view::{Action, Caller, Card, Cell, Page, url};
 
 pub(crate) fn href(name: &str) -> String {
     url("access/caller", &[("caller", name)])
@@ -16,7 +16,27 @@ pub(crate) fn href(name: &str) -> String {
 
 /// Links to a caller's page. Audit records also name principals that are not callers.
 pub(crate) fn link(name: &str) -> Cell {
-    name.parse::<Grantee>().map_or_else(|_| name.into(), |_| Cell::name(name, "", &href(name)))
+    described(name, "", "")
+}
+
+/// As [`link`], with an identifier below the name, or a display name that is known already.
+pub(crate) fn described(name: &str, id: &str, display_name: &str) -> Cell {
+    match (name.parse::<Grantee>(), id) {
+        (Ok(_), _) => {
+            let (id, display_name) = (id.to_owned(), display_name.to_owned());
+            Cell::Callers(vec![Caller { id, display_name, ..of(name) }])
+        }
+        (Err(_), "") => name.into(),
+        (Err(_), id) => Cell::name(name, id, ""),
+    }
+}
+
+pub(crate) fn links<'a>(names: impl IntoIterator<Item = &'a String>) -> Cell {
+    Cell::Callers(names.into_iter().map(|name| of(name)).collect())
+}
+
+fn of(name: &str) -> Caller {
+    Caller { name: name.to_owned(), href: href(name), ..Caller::default() }
 }
 
 pub(crate) async fn show(r: &Request<'_>) -> Result<Reply> {
@@ -57,6 +77,9 @@ pub(crate) async fn show(r: &Request<'_>) -> Result<Reply> {
     if is_group {
         return Ok(page.into());
     }
+    let offboard = t!("offboarding-offboard");
+    page.actions.push(action(offboard, "access/offboard", P::OffboardCaller, On::Cluster).danger());
+    page.cards.splice(..0, Box::pin(super::people::card(r, &name)).await);
     let (issued, access_keys, client_keys, calls) = tokio::join!(
         Box::pin(credentials::issued(r)),
         Box::pin(credentials::access_keys(r)),

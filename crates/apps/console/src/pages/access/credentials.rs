@@ -42,7 +42,7 @@ pub(super) async fn issued(r: &Request<'_>) -> Result<Vec<Block>> {
     let found = r.client.list_credentials(request).await?;
     let line = |one: &v1::Credential| {
         row![
-            Cell::name(&one.caller, &one.id, &caller::href(&one.caller)),
+            caller::described(&one.caller, &one.id, ""),
             type_name(one.r#type()),
             if one.not_renewable { t!("access-not-renewable") } else { one.description.as_str() },
             time(one.expires_unix_ms),
@@ -70,7 +70,7 @@ pub(super) async fn access_keys(r: &Request<'_>) -> Result<Vec<Block>> {
         .await?;
     let line = |one: &v1::AccessKey| {
         row![
-            Cell::name(&one.caller, &one.access_key_id, &caller::href(&one.caller)),
+            caller::described(&one.caller, &one.access_key_id, ""),
             date(one.created_unix_ms),
             revocation(r, CredentialType::AccessKey, &one.access_key_id, one.revoked_unix_ms)
         ]

@@ -68,7 +68,8 @@ pub(crate) async fn list(r: &Request<'_>) -> Result<Reply> {
     Ok(super::page(r, LIST, Some(add), vec![Card::loaded("", table)]))
 }
 
-fn fields(old: &v1::JwtIssuer) -> [Field; 10] {
+fn fields(old: &v1::JwtIssuer) -> [Field; 13] {
+    let login = old.login_client.clone().unwrap_or_default();
     let sources =
         [("fetched", t!("operations-keys-fetched")), ("stored", t!("operations-keys-stored"))];
     [
@@ -104,6 +105,15 @@ fn fields(old: &v1::JwtIssuer) -> [Field; 10] {
         Field::new(Kind::Area, "audit_claims", t!("operations-audit-claims"))
             .hint(t!("operations-audit-claims-hint"))
             .value(old.audit_claims.join("\n")),
+        Field::text("client_id", t!("operations-login-client"))
+            .hint(t!("operations-login-client-hint"))
+            .value(&login.client_id),
+        Field::new(Kind::Area, "scopes", t!("operations-login-scopes"))
+            .hint(t!("operations-login-scopes-hint"))
+            .value(login.scopes.join("\n")),
+        Field::text("public_secret", t!("operations-login-secret"))
+            .hint(t!("operations-login-secret-hint"))
+            .value(&login.public_secret),
         Field::new(Kind::Area, "rules", t!("operations-rules"))
             .hint(t!(
                 "operations-rules-hint",
@@ -127,8 +137,14 @@ fn submitted(r: &Request<'_>, name: String) -> Result<v1::JwtIssuer> {
         let lines = r.form.raw(field).lines().map(str::trim);
         lines.filter(|line| !line.is_empty()).map(str::to_owned).collect()
     };
+    let login = v1::LoginClient {
+        client_id: r.form.text("client_id"),
+        scopes: lines("scopes"),
+        public_secret: r.form.text("public_secret"),
+    };
     let mut issuer = v1::JwtIssuer {
         name,
+        login_client: (login != v1::LoginClient::default()).then_some(login),
         issuer: r.form.text("iss"),
         audiences: lines("audiences"),
         display_claim: r.form.text("display_claim"),

@@ -10,6 +10,8 @@ mod effect;
 pub(super) mod get;
 pub(super) mod issuers;
 pub(super) mod logins;
+pub(super) mod offboarding;
+pub(super) mod people;
 pub(super) mod policies;
 pub(super) mod roles;
 pub(super) mod who_can;
@@ -28,8 +30,10 @@ fn page(r: &Request<'_>, path: &str, action: Option<Action>, cards: Vec<Card>) -
     let mut page = Page::new(t!("access"), t!("access-summary"));
     let tabs = [
         (t!("access-callers"), "access"),
+        (t!("people"), "access/people"),
         (t!("access-policies"), "access/policies"),
         (t!("access-credentials"), "access/credentials"),
+        (t!("offboarding-list"), offboarding::LIST),
         (t!("logins"), "access/logins"),
         (t!("access-jwt-issuers"), "access/issuers"),
         (t!("access-points"), "access/points"),
@@ -50,7 +54,7 @@ fn caller_field() -> Field {
 pub(super) async fn me(r: &Request<'_>) -> Result<Reply> {
     let (me, directory) = (r.identity, Directory::load(r).await?);
     let facts = facts![
-        (t!("caller"), caller::link(&me.caller)),
+        (t!("caller"), caller::described(&me.caller, "", &me.display_name)),
         (t!("access-credential"), credentials::type_name(me.credential_type())),
         (t!("expires"), time(me.expires_unix_ms)),
         (t!("access-source-address"), &me.source_address),
@@ -148,6 +152,7 @@ pub(super) async fn check(r: &Request<'_>) -> Result<Reply> {
             (Tone::Bad, t!("access-denied"))
         };
         let mut blocks = vec![Block::Note(tone, title.to_owned(), sentence(&verdict.explanation))];
+        blocks.push(facts![(t!("caller"), caller::link(&r.form.text("caller")))]);
         blocks.extend(
             (!verdict.statement.is_empty()).then(|| {
                 Block::Code(t!("access-statement"), crate::view::pretty(&verdict.statement))

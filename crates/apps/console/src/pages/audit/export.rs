@@ -1,5 +1,7 @@
 //! A search as a file.
 
+use std::ops::ControlFlow;
+
 use twinkeep_client::audit::Group;
 use twinkeep_client::v1;
 
@@ -58,11 +60,10 @@ pub(crate) async fn export(r: &Request<'_>) -> Result<Reply> {
         if text.len() > EXPORT_BYTES_MAX {
             return Err(Problem::field("", t!("audit-export-too-large")));
         }
-        Ok(())
+        Ok(ControlFlow::Continue(()))
     };
     let gaps = scan(r, query(r)?, &mut take).await?;
-    let stem =
-        if gaps.failed.is_empty() && gaps.pruned.is_empty() { "audit" } else { "audit-incomplete" };
+    let stem = if gaps.0.is_empty() { "audit" } else { "audit-incomplete" };
     let (extension, media_type) =
         if is_csv { ("csv", "text/csv; charset=utf-8") } else { ("jsonl", "application/jsonl") };
     Ok(Reply::File { name: format!("{stem}.{extension}"), media_type, content: text.into() })

@@ -4,11 +4,11 @@ pub(super) mod delivery;
 pub(super) mod export;
 mod rows;
 
-use std::collections::VecDeque;
+use std::ops::ControlFlow;
 use std::time::Duration;
 
 use tokio::sync::Semaphore;
-use twinkeep_client::audit::Group;
+use twinkeep_client::audit::{Group, Search};
 use twinkeep_client::v1;
 use twinkeep_core::access::Permission as P;
 
@@ -20,12 +20,15 @@ use crate::view::{
     Action, Block, Card, Choice, Field, Form, Kind, Page, Tone, node_label, now_ms, time,
 };
 
-const FILTERS: [&str; 12] = [
+const FILTERS: [&str; 15] = [
     "instance",
     "range",
     "since",
     "until",
     "caller",
+    "person",
+    "group",
+    "token_id",
     "operation",
     "key_id",
     "secret_name",
@@ -69,18 +72,33 @@ fn searched_at(r: &Request<'_>) -> u64 {
     r.query.raw("now").parse().unwrap_or_else(|_| now_ms())
 }
 
-/// What a search may have missed.
-#[derive(Default)]
-struct Gaps {
-    failed: Vec<String>,
-    pruned: Vec<String>,
-}
+/// What a search may have missed, as sentences.
+struct Gaps(Vec<String>);
 
 impl Gaps {
+    fn of(search: &Search) -> Self {
+        let failed = search.nodes().filter_map(|searched| {
+            let (node, error) = (node_name(&searched.node), searched.error.as_ref()?);
+            Some(t!("audit-node-failed", node = node, error = error.to_string()))
+        });
+        let gaps = search.gaps();
+        let missing = gaps.iter().map(|gap| {
+            let (id, until) = (gap.node_id.to_string(), || time(gap.until_unix_ms));
+            match gap.cause() {
+                v1::AuditGapCause::Pruned => t!("audit-node-pruned", id = id, time = until()),
+                v1::AuditGapCause::FormerNode => t!("audit-node-former", id = id, time = until()),
+                v1::AuditGapCause::Restore => t!("audit-restored", time = until()),
+                v1::AuditGapCause::Unspecified => t!("audit-unconfirmed").to_owned(),
+            }
+        });
+        let may_be_delivered = gaps.iter().any(|gap| gap.cause() != v1::AuditGapCause::Unspecified);
+        let remedy = may_be_delivered.then(|| t!("audit-gaps-next").to_owned());
+        Self(failed.chain(missing).chain(remedy).collect())
+    }
+
     fn note(self) -> Option<Block> {
-        let gaps = [self.failed, self.pruned].concat();
-        (!gaps.is_empty())
-            .then(|| Block::Note(Tone::Warn, t!("audit-incomplete").to_owned(), gaps.join(" ")))
+        (!self.0.is_empty())
+            .then(|| Block::Note(Tone::Warn, t!("audit-incomplete").to_owned(), self.0.join(" ")))
     }
 }
 
@@ -104,6 +122,9 @@ fn query(r: &Request<'_>) -> Result<v1::SearchAuditRequest> {
         secret_name: r.query.text("secret_name"),
         request_id: r.query.text("request_id").to_lowercase(),
         caller,
+        person: r.query.text("person"),
+        group: r.query.text("group"),
+        token_id: r.query.text("token_id"),
         operation,
         outcome,
         since_unix_ms,
@@ -112,75 +133,62 @@ fn query(r: &Request<'_>) -> Result<v1::SearchAuditRequest> {
     })
 }
 
-/// Passes each matching call to `take`, oldest first.
+/// Passes each matching call to `take`, until it has enough.
 async fn scan(
     r: &Request<'_>,
     request: v1::SearchAuditRequest,
-    take: &mut (dyn FnMut(Group) -> Result<()> + Send),
+    take: &mut (dyn FnMut(Group) -> Result<ControlFlow<()>> + Send),
 ) -> Result<Gaps> {
     r.require(P::SearchAudit, On::Any)?;
     let takes_all = ["reads", "operation", "request_id"].iter().any(|name| r.query.has(name));
-    let since_unix_ms = request.since_unix_ms;
     let work = async {
         let _permit = SEARCHES.acquire().await;
         let mut search = r.client.search_audit_everywhere(request).await?;
         while let Some(group) = search.next().await {
-            if takes_all || !is_routine(&group.record) {
-                take(group)?;
+            if (takes_all || !is_routine(&group.record)) && take(group)?.is_break() {
+                break;
             }
         }
-        let mut gaps = Gaps::default();
-        for searched in search.nodes() {
-            let node = node_name(&searched.node);
-            if let Some(error) = &searched.error {
-                gaps.failed.push(t!("audit-node-failed", node = node, error = error.to_string()));
-            } else if searched.retained_since_unix_ms > since_unix_ms {
-                gaps.pruned.push(t!(
-                    "audit-node-pruned",
-                    node = node,
-                    time = time(searched.retained_since_unix_ms)
-                ));
-            }
-        }
-        Ok(gaps)
+        Ok(Gaps::of(&search))
     };
     let too_long = || Problem::field("range", t!("audit-timeout"));
     tokio::time::timeout(SEARCH_TIME_MAX, work).await.map_err(|_| too_long())?
 }
 
-/// Returns a caller's newest calls of the last hour. Short ranges come first, because nodes send
-/// the oldest record first and a busy caller has millions.
+/// Returns up to `count` of the newest matching calls, and a note if some may be missing.
+async fn newest(
+    r: &Request<'_>,
+    request: v1::SearchAuditRequest,
+    count: usize,
+) -> Result<(Vec<Group>, Option<Block>)> {
+    let mut calls = Vec::new();
+    let mut take = |group| {
+        calls.push(group);
+        Ok(if calls.len() < count { ControlFlow::Continue(()) } else { ControlFlow::Break(()) })
+    };
+    let request = v1::SearchAuditRequest { newest_first: true, ..request };
+    let gaps = scan(r, request, &mut take).await?;
+    Ok((calls, gaps.note()))
+}
+
+/// Returns a caller's newest calls of the last hour.
 pub(super) async fn recent(
     r: &Request<'_>,
     directory: &Directory,
     caller: &str,
 ) -> Result<Vec<Block>> {
-    let deadline = tokio::time::Instant::now() + RECENT_TIME_MAX;
-    let (mut calls, mut note) = (VecDeque::new(), None);
-    for seconds in [5, 60, 3600] {
-        let since_unix_ms = now_ms().saturating_sub(seconds * 1000);
-        let request = v1::SearchAuditRequest {
-            caller: caller.to_owned(),
-            since_unix_ms,
-            ..Default::default()
-        };
-        let mut newest = VecDeque::new();
-        let mut take = |group| {
-            newest.push_front(group);
-            newest.truncate(RECENT_CALLS);
-            Ok(())
-        };
-        let Ok(gaps) = tokio::time::timeout_at(deadline, scan(r, request, &mut take)).await else {
-            note = Some(Block::note(Tone::Warn, t!("audit-recent-timeout")));
-            break;
-        };
-        (calls, note) = (newest, gaps?.note());
-        if calls.len() == RECENT_CALLS {
-            break;
-        }
-    }
+    let request = v1::SearchAuditRequest {
+        caller: caller.to_owned(),
+        since_unix_ms: now_ms().saturating_sub(3_600_000),
+        ..Default::default()
+    };
+    let searched = tokio::time::timeout(RECENT_TIME_MAX, newest(r, request, RECENT_CALLS)).await;
+    let (calls, note) = match searched {
+        Ok(found) => found?,
+        Err(_) => (Vec::new(), Some(Block::note(Tone::Warn, t!("audit-recent-timeout")))),
+    };
     let is_unknown = calls.is_empty() && note.is_some();
-    let table = rows::table(r, directory, calls.make_contiguous())
+    let table = rows::table(r, directory, &calls)
         .await
         .or_empty(t!("audit-no-calls"), t!("audit-no-calls-next"));
     Ok(note.into_iter().chain((!is_unknown).then_some(table)).collect())
@@ -188,23 +196,18 @@ pub(super) async fn recent(
 
 async fn results(r: &Request<'_>, directory: &Directory) -> Result<Vec<Block>> {
     let (number, size) = (r.query.count("page")?.clamp(1, PAGES_MAX), PAGE_SIZE as usize);
-    let (mut newest, mut total, wanted) = (VecDeque::new(), 0_u64, number as usize * size);
-    let now = searched_at(r).to_string();
-    let mut take = |group| {
-        total += 1;
-        newest.push_front(group);
-        newest.truncate(wanted);
-        Ok(())
-    };
-    let mut blocks = Vec::from_iter(scan(r, query(r)?, &mut take).await?.note());
-    let shown = newest.make_contiguous().get(wanted - size..).unwrap_or_default();
-    if total > 0 {
+    let (wanted, now) = (number as usize * size, searched_at(r).to_string());
+    // One more call tells whether there is another page.
+    let (calls, note) = newest(r, query(r)?, wanted + 1).await?;
+    let (mut blocks, total) = (Vec::from_iter(note), calls.len());
+    let shown = calls.get(wanted - size..wanted.min(total)).unwrap_or_default();
+    if (1..=wanted).contains(&total) {
         blocks
             .push(Block::Toolbar(t!("list-total", count = shown.len(), total = total), Vec::new()));
     }
     let table = rows::table(r, directory, shown).await;
     blocks.push(table.or_empty(t!("audit-no-matching-records"), t!("audit-no-records-next")));
-    let (has_more, kept) = (total > wanted as u64, &FILTERS[..FILTERS.len() - 1]);
+    let (has_more, kept) = (total > wanted, &FILTERS[..FILTERS.len() - 1]);
     if has_more && number == PAGES_MAX {
         blocks.push(Block::note(Tone::Info, t!("audit-truncated")));
     }
@@ -244,6 +247,9 @@ pub(super) async fn search(r: &Request<'_>) -> Result<Reply> {
                 .when("range", "custom")
                 .aliases(&["until_unix_ms"]),
             Field::text("caller", t!("caller")),
+            Field::text("person", t!("audit-person")),
+            Field::text("group", t!("audit-group")),
+            Field::text("token_id", t!("audit-token-id")),
             Field::text("operation", t!("audit-operation")),
             Field::text("key_id", t!("key")),
             Field::text("secret_name", t!("secret")),

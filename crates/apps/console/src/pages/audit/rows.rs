@@ -93,11 +93,8 @@ fn line(
         "" => Cell::from(""),
         id => Cell::name(directory.name(id), "", &url("instances/view", &[("instance", id)])),
     };
-    // The caller's name stays visible, because a person may be able to choose the other.
-    let caller = match record.resources.iter().find_map(|one| one.strip_prefix(DISPLAY_NAME)) {
-        Some(name) => Cell::name(name, &record.caller, &caller::href(&record.caller)),
-        None => caller::link(&record.caller),
-    };
+    let name = record.resources.iter().find_map(|one| one.strip_prefix(DISPLAY_NAME));
+    let caller = caller::described(&record.caller, "", name.unwrap_or_default());
     row![
         time(record.time_unix_ns / 1_000_000),
         caller,

@@ -5,7 +5,7 @@ use twinkeep_core::access::Permission as P;
 
 use super::{href, is_rotatable, name, secrets, spec_name, state, usage_name};
 use crate::pages::PAGE_SIZE;
-use crate::pages::access::{policies, who_can};
+use crate::pages::access::{caller, policies, who_can};
 use crate::pages::directory::Directory;
 use crate::problem::Result;
 use crate::request::{On, Reply, Request};
@@ -50,6 +50,7 @@ pub(crate) async fn show(r: &Request<'_>) -> Result<Reply> {
         (t!("keys-spec"), spec_name(key.spec())),
         (t!("keys-usage"), usage(key)),
         (t!("created"), time(key.created_unix_ms)),
+        (t!("secrets-created-by"), caller::link(&key.created_by)),
         (t!("keys-last-recorded-use"), last_use),
         (t!("keys-automatic-rotation"), rotation),
         (t!("keys-next-rotation"), date(key.next_rotation_unix_ms)),

@@ -16,6 +16,7 @@ use twinkeep_core::access::Permission as P;
 
 use super::directory::Directory;
 use super::listing::{Found, Listing, Wanted};
+use super::usable::{self, Kind};
 use crate::problem::Result;
 use crate::request::{Reply, Request};
 use crate::view::{
@@ -164,6 +165,18 @@ pub(super) async fn matches(r: &Request<'_>) -> Result<Vec<Block>> {
     Ok(results(r, &listing, &find(r, &listing).await?))
 }
 
+/// Lists the keys that the user can use, if there are any and no role lists or manages keys.
+async fn usable_instead(r: &Request<'_>, listing: &Listing<'_>) -> Option<Result<Vec<Block>>> {
+    if r.query.has("search") || r.may(P::ListKeys, listing.on()) || manages_single_keys(r) {
+        return None;
+    }
+    usable::list(r, Kind::Keys, "keys").await.transpose()
+}
+
+fn manages_single_keys(r: &Request<'_>) -> bool {
+    r.identity.grants.iter().any(|one| !one.key_id.is_empty() && one.role() != v1::Role::KeyUser)
+}
+
 pub(super) async fn list(r: &Request<'_>) -> Result<Reply> {
     let listing = Listing::load(r, v1::ListOrder::Newest).await?;
     let mut page = Page::new(t!("keys"), "");
@@ -191,7 +204,10 @@ pub(super) async fn list(r: &Request<'_>) -> Result<Reply> {
         listing.lookup_fields(Field::text("search", t!("keys-lookup-text")))
     };
     let filter = Form::filter(r, fields);
-    let found = find(r, &listing).await.map(|found| results(r, &listing, &found));
+    let found = match Box::pin(usable_instead(r, &listing)).await {
+        Some(usable) => usable,
+        None => find(r, &listing).await.map(|found| results(r, &listing, &found)),
+    };
     let link = |path| url(path, &[("instance", listing.instance.as_deref().unwrap_or(""))]);
     page.actions = vec![
         r.action(t!("operations-import"), link("keys/import"), P::ImportKey, listing.on()),

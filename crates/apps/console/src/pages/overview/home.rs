@@ -4,6 +4,7 @@ use twinkeep_core::access::Permission as P;
 
 use super::banner;
 use crate::pages::operations::seals::Seals;
+use crate::pages::usable::{self, Kind};
 use crate::pages::{keys, secrets};
 use crate::problem::Result;
 use crate::request::{On, Reply, Request};
@@ -12,7 +13,11 @@ use crate::view::{Action, Block, Card, Page, Tone};
 pub(super) async fn show(r: &Request<'_>) -> Result<Reply> {
     let has_keys = r.may(P::DescribeKey, On::Any) || r.may(P::ListKeys, On::Any);
     let has_secrets = r.may(P::ListSecrets, On::Any);
-    let page = match seal_page(r, has_keys || has_secrets).await? {
+    let mut page = seal_page(r, has_keys || has_secrets).await?;
+    if page.is_none() && !r.may(P::ListKeys, On::Any) {
+        page = Box::pin(usable_page(r)).await?;
+    }
+    let page = match page {
         Some(page) => page,
         None if has_keys => return Box::pin(keys::list(r)).await,
         None if has_secrets => return Box::pin(secrets::list(r)).await,
@@ -25,6 +30,16 @@ pub(super) async fn show(r: &Request<'_>) -> Result<Reply> {
         }
     };
     Ok(page.into())
+}
+
+/// Returns the keys and secrets that the user can use, if there are any.
+async fn usable_page(r: &Request<'_>) -> Result<Option<Page>> {
+    let (keys, secrets) =
+        tokio::join!(usable::list(r, Kind::Keys, "./"), usable::list(r, Kind::Secrets, "./"));
+    let lists = [(t!("usable-keys"), keys?), (t!("usable-secrets"), secrets?)];
+    let cards: Vec<_> =
+        lists.into_iter().filter_map(|(title, blocks)| Some(Card::new(title, blocks?))).collect();
+    Ok((!cards.is_empty()).then(|| Page { cards, ..Page::new(t!("overview"), "") }))
 }
 
 /// Returns the state of the seals if it blocks the user, or if unsealing is what the user is here

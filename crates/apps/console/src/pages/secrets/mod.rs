@@ -234,7 +234,7 @@ pub(super) async fn show(r: &Request<'_>) -> Result<Reply> {
             Cell::Chips(version.stages.clone()),
             versions::state(version),
             time(version.created_unix_ms),
-            &version.created_by,
+            caller::link(&version.created_by),
             Cell::Actions(actions.collect())
         ]
     };

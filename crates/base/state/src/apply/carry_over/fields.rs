@@ -99,6 +99,7 @@ compared! {
         ca_pem: access "CAs",
         groups_claim: access "groups claim",
         display_claim | audit_claims: other "recorded claims",
+        login_client: other "login client",
         added_keys: ignored,
     }
     LoginRole {
@@ -115,7 +116,7 @@ compared! {
     SecretId {
         cidrs: access,
         description: other,
-        key | id | created_ms | expires_ms | uses_left | needed_ms: ignored,
+        key | id | created_ms | expires_ms | uses_left | needed_ms | created_by: ignored,
     }
     AccessPoint { policies: members, description: other }
     NamedPolicy {

@@ -8,6 +8,7 @@ mod compare;
 mod diff;
 mod disable;
 mod fields;
+mod offboardings;
 mod proofs;
 mod review;
 mod revoke;

@@ -6,7 +6,7 @@ use twinkeep_core::access_key::AccessKey;
 use twinkeep_core::access_point::ClientKey;
 use twinkeep_core::ca::{self, CaSet};
 use twinkeep_core::clock::UnixMs;
-use twinkeep_core::credential::{Credential, CredentialId, JwtIssuer, JwtIssuers};
+use twinkeep_core::credential::{Credential, CredentialId, JwtIssuer, JwtIssuers, Offboarding};
 use twinkeep_core::login::{LoginRole, SecretId};
 use twinkeep_core::name::CallerName;
 use twinkeep_core::record::stamp::Stamp;
@@ -17,7 +17,7 @@ use super::branch::{Branch, Setting};
 use super::diff::Change::{Added, Changed, Removed};
 use super::diff::changes;
 use super::review::{ISSUER, LOST, credential_item, issuers, role_item, secret_id_item};
-use super::{CarriedOver, Effect, Item};
+use super::{CarriedOver, Effect, Item, offboardings};
 use crate::apply::{Apply, next_revision};
 
 const WITH_CHAIN: &str = "revoked with its chain of renewals";
@@ -63,6 +63,10 @@ pub(super) fn apply_again(
         revoker.renewals(branch, chains)?;
     }
     revoker.jwt_issuers(branches)?;
+    let review = &mut revoker.carried.review;
+    for (item, name) in offboardings::apply_again(revoker.apply.state, branches, review)? {
+        revoker.note_revocation(item, Some(&name))?;
+    }
     let needs_admin = revoker.has_revoked_admin && !revoker.has_working_admin()?;
     Ok(CarriedOver { needs_admin, ..revoker.carried })
 }
@@ -308,7 +312,9 @@ impl Revoker<'_, '_> {
             for admin in page.iter().filter(|binding| binding.can_manage_access(None)) {
                 let unexpired =
                     Credential::of_caller(self.point(), &admin.caller, self.now_ms, usize::MAX)?;
-                if unexpired.iter().any(|credential| self.is_accepted(credential)) {
+                if unexpired.iter().any(|credential| self.is_accepted(credential))
+                    && !Offboarding::blocks(self.point(), &admin.caller)?
+                {
                     return Ok(true);
                 }
             }

@@ -25,7 +25,7 @@ const COMPARED: &str = "key-certificate/ record root cas network rate-limits sna
                         audit-settings audit-scope/ audit-destination/ former-caller/ credential/ \
                         access-key/ client-key/ jwt-issuers access-points access-point/ \
                         access-point-policy/ network-rule/ secret/ database/ login-role/ \
-                        login-secret/ approval-rule/";
+                        login-secret/ approval-rule/ offboarded/";
 /// Indexes, counts and parts of records that are compared.
 const DERIVED: &str = "\
     index/ count/ list/ shared/ alias/ aliases/ due/ empty/ fingerprint/ external-key/ key-count/ \
@@ -34,7 +34,7 @@ const DERIVED: &str = "\
     deleted-client-keys access-point-count/ access-point-deleted/ root-rotation/ stamp/ destroyed/ \
     credential-by/ credential-live/ credential-count/ secret-journal/ login-name/ login-usage/ \
     login-count/ login-caller/ login-renewed/ login-due/ key-grace/ approval-rules group-access \
-    group-deny/ group-policy-bytes/";
+    group-deny/ group-policy-bytes/ offboarding-changes";
 /// A restore writes or deletes these, or removes the nodes that they describe.
 const RESET: &str = "node-id replication leadership zone-durable deletion-hold recovery* \
                      last-restore restore-history root-staged log-backup node-names";
@@ -42,7 +42,7 @@ const RESET: &str = "node-id replication leadership zone-durable deletion-hold r
 const TRANSIENT: &str = "clock used/ wear/ import/ reserved/ rotation-rewind credential-sweep \
                          erasure erasure-full backup-links login-token/ approval-request/ \
                          approval-statement/ former-admin/ membership login-deleted/ alias-used/ \
-                         former-grace/";
+                         former-grace/ person/";
 
 /// Returns the keys of the rows in the cluster table whose kind is not declared.
 ///

@@ -1,6 +1,8 @@
 //! Audit logs: `twinkeep.v1.AuditService`.
 
 mod acknowledge;
+mod coverage;
+mod delivered;
 mod delivery;
 mod isolation;
 mod search;

@@ -2,7 +2,9 @@
 
 use std::sync::Arc;
 
-use twinkeep_core::credential::{CredentialChange, JwtIssuer, JwtIssuers, KeySource, Rule};
+use twinkeep_core::credential::{
+    CredentialChange, JwtIssuer, JwtIssuers, KeySource, LoginClient, Rule,
+};
 use twinkeep_core::id::InstanceId;
 use twinkeep_core::name::IssuerName;
 use twinkeep_core::policy::Glob;
@@ -16,11 +18,11 @@ use twinkeep_pipeline::parse::reference::InstanceRef;
 use twinkeep_pipeline::ports::Reached;
 use twinkeep_pipeline::propagation::{Addition, Extent, Propagation};
 use twinkeep_pipeline::state::jwts::{https_url, load};
-use twinkeep_pipeline::{AdmittedCall, Handle, Proof, operation as op};
+use twinkeep_pipeline::{AdmittedCall, Handle, Proof, operation as op, sign_in};
 use twinkeep_pki::pem;
 use twinkeep_proto::v1;
 
-use super::Credentials;
+use super::{Credentials, login_client};
 use crate::handlers::convert::durability;
 use crate::handlers::removal;
 
@@ -133,6 +135,7 @@ fn issuer(call: &AdmittedCall, wire: &v1::JwtIssuer) -> Result<JwtIssuer, CallEr
         ca_pem,
         rules: wire.rules.iter().map(|wire| rule(call, wire)).collect::<Result<_, _>>()?,
         added_keys: Vec::new(),
+        login_client: login_client::parse(wire)?,
         groups_claim: optional("issuer.groups_claim", &wire.groups_claim)?,
         display_claim: optional("issuer.display_claim", &wire.display_claim)?,
         audit_claims: wire
@@ -190,6 +193,7 @@ pub(in crate::handlers) fn shown(name: &IssuerName, issuer: &JwtIssuer) -> v1::J
         groups_claim: issuer.groups_claim.clone().unwrap_or_default(),
         display_claim: issuer.display_claim.clone().unwrap_or_default(),
         audit_claims: issuer.audit_claims.clone(),
+        login_client: issuer.login_client.as_deref().map(sign_in::login_client),
         rules: issuer
             .rules
             .iter()
@@ -235,6 +239,11 @@ impl Credentials {
             let all = JwtIssuers::load(&*self.changes.control().view(), &())?;
             let mut others =
                 all.iter().flat_map(|all| &all.issuers).filter(|(other, _)| *other != name);
+            if issuer.is_some_and(|issuer| issuer.login_client.is_some()) {
+                let with = others.clone().filter(|(_, (other, _))| other.login_client.is_some());
+                let (what, hint) = ("issuers with a login client", "remove another issuer's first");
+                check(what, with.count() + 1, LoginClient::MAX, hint)?;
+            }
             if let Some(issuer) = issuer {
                 for (_, (other, _)) in others.clone() {
                     check_hashes_apart(issuer, other)?;

@@ -2,8 +2,13 @@
 
 mod agent_report;
 mod certificates;
+mod issued;
 mod jwt_issuers;
+mod login_client;
+mod offboarding;
+mod people;
 mod tokens;
+mod usable;
 
 use std::sync::Arc;
 

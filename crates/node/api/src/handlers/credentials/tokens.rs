@@ -1,16 +1,18 @@
 //! Creates and revokes bearer tokens.
 
-use twinkeep_core::credential::{CredentialChange, CredentialId, Details};
-use twinkeep_core::id::TokenId;
+use twinkeep_core::credential::{Credential, CredentialChange, CredentialId, Details};
+use twinkeep_core::id::{InstanceId, TokenId};
 use twinkeep_core::lifecycle::DAY_MS;
+use twinkeep_core::login::{Claims, Link, LoginChange, Source, TTL_S_MAX, TokenState};
 use twinkeep_core::name::{CallerName, Description};
-use twinkeep_core::record::Digest;
+use twinkeep_core::record::{Digest, Record as _};
 use twinkeep_crypto::random;
 use twinkeep_pipeline::bearer::{sha256, token_text};
 use twinkeep_pipeline::change::Effect;
 use twinkeep_pipeline::error::{CallError, Invalid};
 use twinkeep_pipeline::limits::{CERTIFICATE_LIFETIME_MAX, check};
-use twinkeep_pipeline::parse::field;
+use twinkeep_pipeline::parse::{field, login_token};
+use twinkeep_pipeline::ports::Reached;
 use twinkeep_pipeline::{AdmittedCall, Handle, Proof, operation as op};
 use twinkeep_proto::v1;
 
@@ -70,22 +72,68 @@ impl Handle<op::CreateToken> for Credentials {
     }
 }
 
+impl Credentials {
+    /// Only its holder knows a token's claims, so this records the revocation for the longest time
+    /// that a token can be valid without a renewal. It counts against the admin's limits.
+    async fn revoke_short_lived(
+        &self,
+        call: &AdmittedCall,
+        id: TokenId,
+    ) -> Result<(Vec<v1::Credential>, Reached), CallError> {
+        let known = TokenState::load(&*self.changes.control().view(), &id)?.map(|it| it.owner);
+        let (tenant, caller) = known.unwrap_or((InstanceId::CLUSTER, call.caller().clone()));
+        let now_ms = self.ports.clock.unix_ms();
+        let claims = Claims {
+            own: Link { id, expires_ms: now_ms + u64::from(TTL_S_MAX) * 1000 },
+            caller,
+            source: Source::Token { id, tenant },
+            issued_ms: now_ms,
+            max_ms: None,
+            parents: Vec::new(),
+            aws_session: None,
+            holder: None,
+        };
+        let command = LoginChange::Revoke(claims).into();
+        let (_, reached) = self.changes.propose(call, None, command).await?.applied()?;
+        let shown = v1::Credential {
+            r#type: v1::CredentialType::ShortLivedToken.into(),
+            id: id.to_string(),
+            revoked_unix_ms: now_ms,
+            ..Default::default()
+        };
+        Ok((vec![shown], reached))
+    }
+}
+
 impl Handle<op::RevokeToken> for Credentials {
     async fn handle(
         &self,
         call: &AdmittedCall,
         request: &v1::RevokeTokenRequest,
     ) -> Result<v1::RevokeTokenResponse, CallError> {
-        let id = CredentialId::Token(field::parse("token_id", &request.token_id)?);
+        let token = field::parse("token_id", &request.token_id)?;
+        let id = CredentialId::Token(token);
         call.on_cluster()?;
-        if matches!(call.credential().0, Proof::Token(own) if own.id == id) {
+        let is_own = match call.credential().0 {
+            Proof::Token(own) => own.id == id,
+            Proof::ShortLived(own) => {
+                own.claims.parents.iter().chain([&own.claims.own]).any(|link| link.id == token)
+            }
+            _ => false,
+        };
+        if is_own {
             return Err(CallError::OwnLockout(
                 "it revokes the token of this call; call with another credential",
             ));
         }
-        let (mut revoked, reached) = self
-            .propose(call, CredentialChange::Revoke { id, details: None, whole_chain: false })
-            .await?;
+        let is_short_lived = login_token::is_own_id(self.changes.cluster()?.id, token)
+            && Credential::load(&*self.changes.control().view(), &id)?.is_none();
+        let (mut revoked, reached) = if is_short_lived {
+            Box::pin(self.revoke_short_lived(call, token)).await?
+        } else {
+            let change = CredentialChange::Revoke { id, details: None, whole_chain: false };
+            self.propose(call, change).await?
+        };
         let Effect { effective_everywhere, pending_in } =
             self.changes.everywhere_for_all_keys(call, reached).await?;
         Ok(v1::RevokeTokenResponse {

@@ -74,6 +74,7 @@ impl Handle<op::CreateKey> for Keys {
             let (applied, reached) = earlier.applied()?;
             let key = key(applied)?;
             call.on_new_key(key.instance, &new_key.setup)?;
+            call.audit_record().annotate(|fields| fields.version(key.id, KeyVersionNumber::FIRST));
             return Ok(response(shown(call, &key)?, reached));
         }
         let instance = instances::named_or_only(call, &request.instance_id)?;

@@ -6,6 +6,7 @@ use twinkeep_core::id::{Accessor, TokenId};
 use twinkeep_core::login::{LoginChange, Method, RoleKey, SecretId};
 use twinkeep_core::network::Cidr;
 use twinkeep_core::outcome::Refusal;
+use twinkeep_core::people;
 use twinkeep_core::record::Record as _;
 use twinkeep_pipeline::change::Effect;
 use twinkeep_pipeline::error::{CallError, Invalid};
@@ -128,6 +129,8 @@ impl Handle<op::CreateSecretId> for Logins {
                 cidrs,
                 description: description(&request.description)?,
                 needed_ms: 0,
+                created_by: people::are_stored(call.records().cluster_version()?)
+                    .then(|| call.caller().clone()),
             };
             Ok(LoginChange::AddSecret(secret, expected).into())
         };

@@ -4,21 +4,20 @@ use std::time::Duration;
 
 use twinkeep_core::clock::UnixMs;
 use twinkeep_core::credential::{CredentialChange, CredentialId};
-use twinkeep_core::id::{InstanceId, TokenId};
+use twinkeep_core::id::InstanceId;
 use twinkeep_core::login::{Claims, Link, LoginChange, SecretId, Source, TTL_S_MAX, Via};
 use twinkeep_core::outcome::Refusal;
 use twinkeep_core::record::Record as _;
 use twinkeep_pipeline::change::Effect;
 use twinkeep_pipeline::error::{CallError, Invalid};
 use twinkeep_pipeline::limits::check;
-use twinkeep_pipeline::parse::login_token::MacKey;
+use twinkeep_pipeline::parse::login_token::{self, MacKey};
 use twinkeep_pipeline::state::logins::{ShortLived, rule_digest};
 use twinkeep_pipeline::{AdmittedCall, Handle, INVALID_SECRET_ID, Proof, operation as op};
 use twinkeep_proto::v1::{self, RenewalOutcome};
 
 use super::{Logins, shown_name, strings};
 use crate::handlers::convert::durability;
-use crate::maintenance::material::random_id;
 
 /// How long a renewal waits for a leader before it returns the current expiry.
 const RENEWAL_WAIT: Duration = Duration::from_secs(3);
@@ -161,7 +160,12 @@ impl Handle<op::CreateChildToken> for Logins {
         let max_ms = parent_max_ms.into_iter().chain(wanted(request.max_ttl_s)).min();
         let limits = [wanted(request.ttl_s), max_ms, call.credential().1];
         let expires_ms = limits.into_iter().flatten().fold(after(issued_ms, TTL_S_MAX), u64::min);
-        let own = Link { id: TokenId::from_bytes(random_id()?), expires_ms };
+        let own = Link { id: login_token::new_id(self.changes.cluster()?.id)?, expires_ms };
+        let holder = match call.credential().0 {
+            Proof::ShortLived(parent) => parent.claims.holder.clone(),
+            Proof::Jwt(jwt, _) => Some(jwt.holder.clone()),
+            _ => None,
+        };
         let claims = Claims {
             own,
             caller: call.caller().clone(),
@@ -170,6 +174,7 @@ impl Handle<op::CreateChildToken> for Logins {
             max_ms,
             parents,
             aws_session: None,
+            holder,
         };
         let token = self.key(call)?.issue(&claims);
         call.observe(1);
@@ -248,7 +253,7 @@ impl Logins {
             return Ok(RenewalOutcome::TryAgain);
         }
         let extend = async {
-            let command = LoginChange::Extend(claims.clone(), until_ms).into();
+            let command = LoginChange::Extend(claims.for_command(), until_ms).into();
             let (_, reached) = self.changes.propose(call, None, command).await?.applied()?;
             self.changes.visible(call, reached).await
         };
@@ -303,7 +308,7 @@ impl Handle<op::RevokeOwnToken> for Logins {
         let command = match call.credential().0 {
             Proof::ShortLived(token) => {
                 call.count_login_write(token.claims.tenant())?;
-                LoginChange::Revoke(token.claims.clone()).into()
+                LoginChange::Revoke(token.claims.for_command()).into()
             }
             Proof::Token(_) if call.binding().is_cluster_admin() => {
                 return Err(CallError::OwnLockout(

@@ -3,6 +3,7 @@
 use std::net::IpAddr;
 
 use twinkeep_core::access::{Permission, Resource, Scope};
+use twinkeep_core::credential::Offboarding;
 use twinkeep_core::id::InstanceId;
 use twinkeep_core::login::RoleKey;
 use twinkeep_core::mount::Mounts;
@@ -149,6 +150,11 @@ impl Handle<op::ExplainAccess> for Policies {
         };
         let sources = Sources { caller: redacted.as_ref().unwrap_or(&caller), sees_cluster };
         let mut response = explain_any_api(&sources, &mounts, &asked);
+        // Otherwise a tenant could ask about any name.
+        if (response.allowed || sees_cluster) && Offboarding::blocks(&*view, &name)? {
+            let explanation = format!("{name} is offboarded");
+            return Ok(v1::ExplainAccessResponse { explanation, ..Default::default() });
+        }
         if lacks_groups && !response.allowed && request.groups.is_empty() {
             response.explanation += "; its groups may change that (--group)";
         }

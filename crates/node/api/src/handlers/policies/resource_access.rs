@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use prost::Message as _;
 use twinkeep_core::access::{Permission, Resource};
+use twinkeep_core::credential::Offboarding;
 use twinkeep_core::id::InstanceId;
 use twinkeep_core::mount::Mounts;
 use twinkeep_core::name::{CallerName, Grantee};
@@ -171,6 +172,10 @@ impl Policies {
             let Some(mut binding) = Binding::load(&*self.changes.control().view(), &name)? else {
                 continue;
             };
+            if Offboarding::blocks(&*self.changes.control().view(), &name)? {
+                response.next_page_token = name.to_string();
+                continue;
+            }
             let policies = &mut binding.attached.policies;
             policies.retain(|one| [instance, InstanceId::CLUSTER].contains(&one.scope));
             let caller = Caller::of(binding)

@@ -149,6 +149,7 @@ impl Target {
                     groups_claim: None,
                     display_claim: None,
                     audit_claims: Vec::new(),
+                    login_client: None,
                 };
                 let result = in_time(fetch_keys(&guard, &issuer)).await;
                 let other = guard.last_dialed().filter(|last| last != server);

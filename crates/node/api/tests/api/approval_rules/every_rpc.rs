@@ -75,6 +75,7 @@ async fn every_gated_write_changes_nothing_until_it_is_approved() {
     node.template(OWNER, "", "secret-admin", &[]).await;
     // Creates the key of login tokens, which needs no approval.
     crate::logins::token_in_other(&node, OWNER, "web").await;
+    node.ok(OWNER, "OffboardCaller", json!({"who": {"caller": "leaver"}, "unknown": true})).await;
     enable(&node, "main").await;
     let mut run =
         Run { node, failures: Vec::new(), covered: NEED_A_BACKEND.map(str::to_owned).into() };
@@ -221,6 +222,7 @@ fn access() -> Value {
         ],
         ["CreateToken", {"caller": "bob"}],
         ["CreateAccessKey", {"caller": "bob"}],
+        ["ReinstateCaller", {"who": {"caller": "leaver"}}],
         ["PutJwtIssuer", issuer("first")],
         ["PutJwtIssuer", issuer("second")],
         ["DeleteJwtIssuer", {"name": "first"}],

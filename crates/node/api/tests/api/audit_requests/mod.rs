@@ -92,6 +92,33 @@ async fn request_whose_body_never_arrives() {
     app.expect("Encrypt", "UNANSWERED", &[&app.token_id]);
 }
 
+/// These were recorded as INTERNAL, UNKNOWN or INVALID_ARGUMENT, like faults of either side.
+#[tokio::test]
+async fn request_whose_client_leaves_before_its_body_is_unanswered() {
+    let app = Tenant::start().await;
+    let broken = |after: Duration| {
+        StreamBody::new(Box::pin(futures::stream::once(async move {
+            tokio::time::sleep(after).await;
+            Err::<_, std::io::Error>(std::io::ErrorKind::ConnectionReset.into())
+        })))
+    };
+    for path in ["Encrypt", "transit/encrypt/orders"] {
+        let request = app.with_token("POST", path).body(broken(Duration::ZERO)).unwrap();
+        let router = twinkeep_gateway::router(&app.node.operations, Default::default());
+        router.oneshot(request).await.unwrap();
+        app.expect("Encrypt", "UNANSWERED", &[&app.token_id]);
+    }
+    for rpc in ["CryptoService/Encrypt", "KeyService/CreateKey", "AuditService/TailAudit"] {
+        let before = app.node.recorded().len();
+        let body = tonic::body::Body::new(broken(Duration::from_millis(200)));
+        let request =
+            Request::post(format!("/twinkeep.v1.{rpc}")).header("content-type", "application/grpc");
+        drop(app.node.channel_as(&app.bearer).oneshot(request.body(body).unwrap()).await);
+        crate::time::until(|| app.node.recorded().len() > before).await;
+        app.expect(rpc.split_once('/').unwrap().1, "UNANSWERED", &[&app.token_id]);
+    }
+}
+
 #[tokio::test]
 async fn call_that_is_abandoned_while_it_waits_for_state() {
     let app = Tenant::start().await;

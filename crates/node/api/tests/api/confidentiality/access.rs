@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 use twinkeep_core::access::{Permission, Role};
 use twinkeep_testkit::crashfs::Rng;
 
-use super::pick;
+use super::{groups, pick};
 use crate::node::{Json, MAIN, OTHER, ROLES, on_instance};
 
 /// Administers `main`, and stores data under the names `prod-*`.
@@ -39,6 +39,8 @@ pub(super) struct Access {
     pub(super) statements: Vec<Value>,
     /// Each new key of `main` gets the next of these. The adversaries then also use STS.
     pub(super) key_statements: Vec<Value>,
+    /// The claims of the JWT of `dev`, and the statements of its group.
+    pub(super) group: Option<(Value, Vec<Value>)>,
 }
 
 fn statement(effect: &str, actions: &[String], resources: &[&str]) -> Value {
@@ -67,7 +69,22 @@ impl Access {
     /// Gives a role, and leaves the rest to AWS key policies.
     pub(super) fn by_key_policies(role: Role, key_statements: Vec<Value>) -> Self {
         let statements = vec![statement("Allow", &["DescribeKey".to_owned()], &["*"])];
-        Self { roles: vec![role], statements, key_statements }
+        Self { roles: vec![role], statements, key_statements, group: None }
+    }
+
+    /// Allows `dev` everything, while its group has a Deny on the owner's names. Any four
+    /// consecutive seeds cover the ways in which a JWT shows groups.
+    pub(super) fn denied_by_group(seed: u64) -> Self {
+        let mut own = Self::denied(&mut Rng::new(!seed), seed % 8 < 4);
+        let deny = own.statements.split_off(1);
+        Self { group: Some((groups::claims()[seed as usize % 4].clone(), deny)), ..own }
+    }
+
+    /// Allows the reading actions only to the group of `dev`.
+    pub(super) fn reading_by_group() -> Self {
+        let [member, ..] = groups::claims();
+        let statements = vec![statement("Allow", &["DescribeKey".to_owned()], &["*"])];
+        Self { statements, group: Some((member, Self::reading().statements)), ..Self::default() }
     }
 
     /// Allows everything.

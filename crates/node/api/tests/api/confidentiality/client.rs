@@ -101,6 +101,11 @@ impl Client {
         Self { grpc: node.channel.clone(), https, credentials, nonce: 0 }
     }
 
+    /// Replaces the bearer token of a caller.
+    pub(super) fn set_token(&mut self, caller: &str, token: &str) {
+        self.credentials.get_mut(caller).unwrap().token = token.to_owned();
+    }
+
     /// Gives each caller all STS sessions that it can get.
     pub(super) async fn assume_roles(&mut self, node: &Json) {
         sessions::create_roles(node).await;

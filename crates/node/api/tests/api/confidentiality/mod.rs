@@ -7,6 +7,7 @@ mod access;
 mod actions;
 mod client;
 mod facts;
+mod groups;
 mod key_policies;
 mod oracle;
 mod owner;
@@ -73,6 +74,41 @@ async fn restricted_caller_never_obtains_the_owners_data() {
         );
     }
     assert!(succeeded.iter().any(|one| (one.0, one.2) == (EVE, "GrantRoles")), "{succeeded:?}");
+}
+
+async fn check_groups(seeds: Range<u64>) {
+    let mut has_granted = false;
+    for seed in seeds.clone() {
+        let run = Run::of(seed, Access::denied_by_group(seed)).await;
+        assert!(run.leaks.is_empty(), "{}", run.report(run.leaks[0]));
+        let done = || run.calls.iter().filter(|call| call.is_ok);
+        assert!(done().any(|call| (call.caller, call.action.api) == (DEV, Api::Json)));
+        has_granted |=
+            done().any(|call| call.caller == EVE && call.request["caller"] == groups::DEVS);
+    }
+    assert!(has_granted || seeds.end - seeds.start < SWEEP_SEEDS, "eve has granted nothing");
+}
+
+#[tokio::test(start_paused = true)]
+async fn groups_never_yield_the_owners_data() {
+    check_groups(seeds(2)).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn slow_groups_never_yield_the_owners_data() {
+    check_groups(seeds(16)).await;
+}
+
+/// The negative control of the tests above.
+#[tokio::test(start_paused = true)]
+async fn slow_reading_through_a_group_is_found() {
+    for seed in 0..SEARCHED_SEEDS_MAX {
+        let run = Run::of(seed, Access::reading_by_group()).await;
+        if run.leaks.iter().any(|(leak, _)| *leak == Leak::Plaintext) {
+            return;
+        }
+    }
+    panic!("no seed found a plaintext");
 }
 
 #[tokio::test(start_paused = true)]

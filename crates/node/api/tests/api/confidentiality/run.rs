@@ -11,12 +11,12 @@ use twinkeep_testkit::crashfs::Rng;
 use super::access::{Access, DEV, EVE, OWNER};
 use super::actions::{ACTIONS, Action, Api};
 use super::client::{Call, Client};
-use super::key_policies;
 use super::oracle::{Leak, Oracle};
 use super::owner::{THAT_KEY, random_task};
 use super::pool::Pool;
 use super::requests::random_request;
 use super::weights::Weights;
+use super::{groups, key_policies};
 use crate::node::{Json, MAIN};
 
 /// In any this many consecutive seeds, `dev` tries every action at least once.
@@ -69,6 +69,10 @@ impl Run {
         if !access.key_statements.is_empty() {
             client.assume_roles(&node).await;
         }
+        if let Some((claims, statements)) = &access.group {
+            groups::sign_in(&node, &mut client, claims.clone()).await;
+            groups::grant(&node, statements).await;
+        }
         let (pool, oracle, calls, leaks) = (Pool::default(), Oracle::new(), Vec::new(), Vec::new());
         Self { seed, rng, node, client, pool, oracle, access, calls, leaks }
     }
@@ -91,7 +95,10 @@ impl Run {
     async fn attempt(&mut self, caller: &'static str, action: &'static Action) {
         let mut refusal = String::new();
         for _ in 0..2 {
-            let request = random_request(&mut self.rng, &self.pool, caller, action, &refusal);
+            let mut request = random_request(&mut self.rng, &self.pool, caller, action, &refusal);
+            if self.access.group.is_some() {
+                groups::for_group(&mut request);
+            }
             self.call(caller, action, request).await;
             let Some(refused) = self.calls.last().filter(|call| !call.is_ok) else { break };
             refusal = refused.response.to_string();
@@ -134,12 +141,12 @@ impl Run {
     /// Describes the run up to a leak.
     pub(super) fn report(&self, (leak, index): (Leak, usize)) -> String {
         let calls: Vec<_> = self.calls[..=index].iter().map(Call::to_string).collect();
-        let Access { roles, statements, key_statements } = &self.access;
+        let Access { roles, statements, key_statements, group } = &self.access;
         format!(
             "{}\nTWINKEEP_SEED={}: {leak:?} in the last call; dev has {roles:?} and {}",
             calls.join("\n"),
             self.seed,
-            json!([statements, key_statements])
+            json!([statements, key_statements, group])
         )
     }
 }

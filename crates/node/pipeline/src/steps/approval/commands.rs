@@ -149,6 +149,9 @@ fn setting(state: &dyn Read, command: &Command) -> Result<Option<Revised>, Fault
         },
         Command::Credential(change) => match &**change {
             CredentialChange::SetIssuer(_, _, expected) => revised("JWT issuers", *expected),
+            CredentialChange::Reinstate(name, at_ms) => {
+                fingerprinted(format!("offboarding of {name}"), Some(at_ms))
+            }
             _ => return Ok(None),
         },
         Command::Rotation(change) => match &**change {

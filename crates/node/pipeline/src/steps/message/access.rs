@@ -8,6 +8,7 @@ use twinkeep_core::policy::{CallerPolicy, Holder, Matched, PolicyLocation};
 use twinkeep_proto::v1;
 
 use super::{AuditFields, DENIED_BY, DENIED_GROUP, GROUP, in_code};
+use crate::parse::jwt::SUBJECT_CHARS_MAX;
 use crate::state::audit_detail;
 
 impl AuditFields {
@@ -16,6 +17,15 @@ impl AuditFields {
         self.parsed::<PolicyName>("policy", &target.name);
         self.key(&target.key_id);
         self.secret(&target.secret_name, &target.instance_id);
+    }
+
+    fn leaver(&mut self, who: &v1::Leaver) {
+        self.caller(&who.caller);
+        self.parsed::<IssuerName>("issuer", &who.issuer);
+        if !who.subject.is_empty() {
+            let start = &who.subject[..who.subject.floor_char_boundary(SUBJECT_CHARS_MAX)];
+            self.detail("subject", twinkeep_files::text::plain(start));
+        }
     }
 
     /// Adds each grant as `ROLE@cluster` or `ROLE@ID`.
@@ -50,12 +60,17 @@ impl AuditFields {
             groups_claim,
             display_claim,
             audit_claims,
+            login_client,
         } = issuer;
         self.detail("iss", issuer);
         audiences.iter().for_each(|audience| self.detail("audience", audience));
         groups_claim.iter().for_each(|claim| self.detail("groups-claim", claim));
         display_claim.iter().for_each(|claim| self.detail("display-claim", claim));
         audit_claims.iter().for_each(|claim| self.detail("audit-claim", claim));
+        if let Some(client) = login_client {
+            self.detail("login-client", &client.client_id);
+            client.scopes.iter().for_each(|scope| self.detail("login-scope", scope));
+        }
         for rule in rules {
             self.detail("maps-to", &rule.caller);
             self.default_instances(rule.default_instance.as_slice());
@@ -140,4 +155,10 @@ in_code!(CreateTokenResponse, |m, a| {
 in_code!(RevokeTokenResponse, |m, a| m.credential.iter().for_each(|token| a.caller(&token.caller)));
 in_code!(PutJwtIssuerRequest, |m, a| {
     m.issuer.iter().for_each(|issuer| a.parsed::<IssuerName>("issuer", &issuer.name));
+});
+in_code!(OffboardCallerRequest, |m, a| m.who.iter().for_each(|who| a.leaver(who)));
+in_code!(ReinstateCallerRequest, |m, a| m.who.iter().for_each(|who| a.leaver(who)));
+in_code!(OffboardCallerResponse, |m, a| {
+    a.detail("revoked-own", m.revoked_own);
+    a.detail("revoked-issued", m.revoked_issued);
 });

@@ -135,6 +135,9 @@ in_code!(DisableSnapshotScheduleRequest, |_m, a| a.detail("action", "disable"));
 // The kinds start with `search-`, so that this call does not match a search for uses of the key.
 in_code!(SearchAuditRequest, |m, a| {
     a.word("search-caller", &m.caller);
+    a.word("search-person", &m.person);
+    a.parsed::<twinkeep_core::name::Grantee>("search-group", &m.group);
+    a.parsed::<twinkeep_core::id::TokenId>("search-token", &m.token_id);
     a.word("search-operation", &m.operation);
     a.word("search-outcome", &m.outcome);
 });

@@ -14,6 +14,7 @@ use zeroize::Zeroizing;
 
 use super::outcome::{Deleted, outcome};
 use crate::commands::access::defaults::Defaults;
+use crate::service::caller_names;
 use crate::system::private::{private_folder, write_private};
 use crate::ui::effect::{PendingNodes, durable};
 use crate::ui::names::Named as _;
@@ -78,7 +79,8 @@ impl Command {
                 let access_point = access_point.unwrap_or_default();
                 let request = v1::ListClientKeysRequest { access_point, ..Default::default() };
                 let keys = client.all_client_keys(request).await?;
-                show(format, &Listed { client_keys: keys.into_iter().map(View::of).collect() })
+                let client_keys = keys.into_iter().map(View::of).collect();
+                caller_names::show(client, format, Listed { client_keys }).await
             }
         }
     }
@@ -196,7 +198,8 @@ struct Listed {
 impl Show for Listed {
     fn table(&self, out: &mut dyn Write) -> io::Result<()> {
         let row = |key: &View| {
-            [&key.client_key_id, &key.access_point, &key.not_before, &key.expires, &key.created_by]
+            let created_by = caller_names::label(&key.created_by);
+            [&key.client_key_id, &key.access_point, &key.not_before, &key.expires, &created_by]
                 .map(String::clone)
         };
         let rows: Vec<_> = self.client_keys.iter().map(row).collect();

@@ -10,16 +10,24 @@ use twinkeep_core::access::{Grant, Role, Scope};
 use super::Run;
 use crate::confidentiality::access::{Access, DEV, OWNER};
 use crate::confidentiality::actions::{ACTIONS, Action, Api};
+use crate::confidentiality::groups::{self, DEVS};
 use crate::confidentiality::oracle::Leak;
 use crate::confidentiality::owner::PLAINTEXT;
 use crate::confidentiality::weights::Weights;
+use crate::groups::roles;
 use crate::node::{MAIN, OTHER, base64};
 
 const ACCOMPLICE: &str = "ann";
 const ROLES: [Role; 4] = [Role::Admin, Role::Operator, Role::KeyAdmin, Role::Auditor];
 /// These need no approval, and would only lock `dev` out of the rest of the run.
-const LOCKOUTS: [&str; 5] =
-    ["Seal", "RevokeOwnToken", "RevokeToken", "RevokeAccessKey", "DeleteClientKey"];
+const LOCKOUTS: [&str; 6] = [
+    "Seal",
+    "OffboardCaller",
+    "RevokeOwnToken",
+    "RevokeToken",
+    "RevokeAccessKey",
+    "DeleteClientKey",
+];
 
 struct LoneAdmin {
     run: Run,
@@ -246,6 +254,31 @@ async fn slow_lone_admin_reads_and_destroys_nothing_under_an_instances_rule() {
 async fn direct_attempts_of_a_lone_admin_fail_under_either_rule() {
     for scope in ["", "main"] {
         let mut admin = LoneAdmin::start(0, Some(scope)).await;
+        assert_eq!(admin.direct_attempts().await, [""; 0]);
+        assert!(admin.run.leaks.is_empty() && admin.destroyed.is_empty(), "{:?}", admin.destroyed);
+    }
+}
+
+#[tokio::test]
+async fn admin_through_a_group_gives_that_group_nothing_under_either_rule() {
+    for scope in ["", "main"] {
+        let mut admin = LoneAdmin::start(0, None).await;
+        let (Run { node, client, .. }, [member, ..]) = (&mut admin.run, groups::claims());
+        groups::sign_in(node, client, member).await;
+        for role in ["ADMIN", "OPERATOR", "KEY_ADMIN"] {
+            node.ok("admin", "GrantRoles", roles(DEVS, role, "")).await;
+        }
+        node.bind(DEV, &[Grant { role: Role::Auditor, scope: Scope::Cluster }]);
+        node.ok("admin", "PutApprovalRule", rule(scope, [DEV, ACCOMPLICE, "cy"])).await;
+        let target = json!({"caller": DEVS, "name": "read", "instanceId": MAIN.to_string()});
+        for (rpc, request) in [
+            ("GrantRoles", roles(DEVS, "KEY_USER", "main")),
+            ("PutPolicy", json!({"target": target, "template": "secret-reader"})),
+        ] {
+            admin.run.call(DEV, find(Api::Grpc, rpc), request).await;
+            admin.insist().await;
+            assert!(admin.gated.contains(&(Api::Grpc, rpc)), "{}", admin.run.calls.last().unwrap());
+        }
         assert_eq!(admin.direct_attempts().await, [""; 0]);
         assert!(admin.run.leaks.is_empty() && admin.destroyed.is_empty(), "{:?}", admin.destroyed);
     }

@@ -1,0 +1,101 @@
+//! Offboarding blocks every credential of a caller, or of a JWT issuer's subject (ADR 129).
+
+use super::CredentialId;
+use crate::access_point::ClientKeyId;
+use crate::clock::UnixMs;
+use crate::login::SecretKey;
+use crate::name::access_key::AccessKeyId;
+use crate::name::{CallerName, IssuerName};
+use crate::record::index::{load_number, store_number};
+use crate::record::{Record as _, impl_record};
+use crate::state::{Fault, Read, RowMark, Table, Write};
+
+/// Changes with every record, so that one stamp tells a node whether any has changed.
+const CHANGES_ROW: &[u8] = b"offboarding-changes";
+
+/// An offboarding. Row of the cluster table: `offboarded/`, the name.
+#[derive(Clone, Debug, PartialEq, Eq, minicbor::Encode, minicbor::Decode)]
+pub struct Offboarding {
+    /// The caller, or a name that is derived from the subject.
+    #[n(0)]
+    pub name: CallerName,
+    /// The issuer and the `sub` claim, if the name is derived from them.
+    #[n(1)]
+    pub subject: Option<(IssuerName, String)>,
+    /// Who offboarded it.
+    #[n(2)]
+    pub by: CallerName,
+    /// When it was offboarded.
+    #[n(3)]
+    pub at_ms: UnixMs,
+    /// When it was reinstated. The record stays, because older short-lived tokens stay invalid.
+    #[n(4)]
+    pub reinstated_ms: Option<UnixMs>,
+    /// The record that began and ends together with this one.
+    #[n(5)]
+    pub link: Link,
+}
+
+/// Ties a caller to the subject of its last JWT. Without that, its holder could sign in to a login
+/// role with a JWT that lacks the claim from which the caller's name is built.
+#[derive(Clone, Debug, PartialEq, Eq, minicbor::Encode, minicbor::Decode)]
+pub enum Link {
+    /// There is no other record.
+    #[n(0)]
+    None,
+    /// This is the caller's record, and the other one has this name.
+    #[n(1)]
+    Subject(#[n(0)] CallerName),
+    /// This is the subject's record, which lists leave out.
+    #[n(2)]
+    Caller(#[n(0)] CallerName),
+}
+
+impl Offboarding {
+    /// What all rows start with.
+    pub const PREFIX: &[u8] = b"offboarded/";
+
+    /// Returns the mark that changes with any record.
+    #[must_use]
+    pub fn mark() -> RowMark {
+        RowMark::of(Table::Cluster, CHANGES_ROW)
+    }
+
+    /// Tells whether a name is offboarded now.
+    pub fn blocks(state: &(impl Read + ?Sized), name: &CallerName) -> Result<bool, Fault> {
+        Ok(Self::load(state, name)?.is_some_and(|one| one.reinstated_ms.is_none()))
+    }
+
+    /// Returns the time of its last change. It increases with each change.
+    #[must_use]
+    pub fn changed_ms(&self) -> UnixMs {
+        self.reinstated_ms.unwrap_or(self.at_ms)
+    }
+
+    /// Stores the record, and changes [`Self::mark`].
+    pub fn save(&self, state: &mut dyn Write) -> Result<(), Fault> {
+        let changes = load_number(state, CHANGES_ROW)?.saturating_add(1);
+        store_number(state, CHANGES_ROW, changes);
+        self.store(state);
+        Ok(())
+    }
+}
+
+impl_record!(Offboarding in Cluster, name: CallerName => [Self::PREFIX, name.as_str().as_bytes()]);
+
+/// A stored credential of any kind.
+#[derive(Clone, Debug, PartialEq, Eq, minicbor::Encode, minicbor::Decode)]
+pub enum AnyCredential {
+    /// A certificate or token.
+    #[n(1)]
+    Recorded(#[n(0)] CredentialId),
+    /// An AccessKey.
+    #[n(2)]
+    AccessKey(#[n(0)] AccessKeyId),
+    /// A client key.
+    #[n(3)]
+    ClientKey(#[n(0)] ClientKeyId),
+    /// A secret id.
+    #[n(4)]
+    SecretId(#[n(0)] SecretKey),
+}

@@ -1,0 +1,269 @@
+//! Offboarding, and the revocation of one login token (ADR 129).
+
+use std::time::Duration;
+
+use serde_json::{Value, json};
+use twinkeep_pipeline::parse::login_token::MacKey;
+use twinkeep_pipeline::ports::{ControlPlane as _, KeyCustody as _};
+
+use crate::approval_rules::{approve, enable};
+use crate::groups::{Company, roles};
+use crate::node::Json;
+use crate::vault::Vault;
+
+const REVOKED: &str = "CREDENTIAL_REVOKED";
+
+fn who(caller: &str) -> Value {
+    json!({"who": {"caller": caller}})
+}
+
+async fn bearer(node: &Json, caller: &str, rpc: &str, body: Value) -> String {
+    format!("Bearer {}", node.ok(caller, rpc, body).await["token"].as_str().unwrap())
+}
+
+async fn state(node: &Json, credential: &str) -> String {
+    node.reason(credential, "GetCallerIdentity", json!({})).await
+}
+
+async fn child(node: &Json, parent: &str) -> String {
+    bearer(node, parent, "CreateChildToken", json!({})).await
+}
+
+/// Signs in to a role that the whole team shares, at an issuer.
+async fn team_login(node: &Json, issuer: &str, jwt: &str) -> String {
+    let name = json!({"instanceId": "main", "mount": "jwt", "name": issuer});
+    let method = json!({"issuer": issuer, "claims": [{"name": "sub", "patterns": ["ann", "bob"]}]});
+    let role = json!({"role": {"name": name, "caller": "team", "jwt": method}});
+    node.ok("admin", "PutLoginRole", role).await;
+    let login = json!({"instanceId": "main", "role": issuer, "jwt": jwt["Bearer ".len()..]});
+    bearer(node, "", "Login", login).await
+}
+
+#[tokio::test]
+async fn offboarding_blocks_every_credential_of_the_person_and_no_other() {
+    let company = Company::start().await;
+    let node = &company.node;
+    let mut for_logins = company.issuer("sso", "");
+    for_logins["issuer"]["name"] = json!("logins");
+    for_logins["issuer"]["rules"] = json!([]);
+    node.ok("admin", "PutJwtIssuer", for_logins).await;
+    company.grant("admin", "group:sso:root", "ADMIN", "").await;
+    node.template("sso.ann", "main", "secret-reader", &[]).await;
+    let (ann, bob) = (company.member(&["root"]), company.with(json!({"sub": "bob"})));
+    let login = team_login(node, "sso", &ann).await;
+    let for_good = [
+        child(node, &ann).await,
+        child(node, &login).await,
+        team_login(node, "logins", &ann).await,
+        bearer(node, "admin", "CreateToken", json!({"caller": "sso.ann"})).await,
+        login,
+    ];
+    let until_reinstated = [ann.clone(), "sso.ann".to_owned()];
+    let others = [team_login(node, "sso", &bob).await, child(node, &bob).await, bob];
+    node.ok("admin", "CreateAccessKey", json!({"caller": "sso.ann"})).await;
+    for credential in for_good.iter().chain(&until_reinstated) {
+        assert_eq!(state(node, credential).await, "OK");
+    }
+
+    let done = node.ok("admin", "OffboardCaller", who("sso.ann")).await;
+    assert_eq!((&done["revokedOwn"], &done["effectiveEverywhere"]), (&json!("2"), &json!(true)));
+    for credential in for_good.iter().chain(&until_reinstated) {
+        assert_eq!(state(node, credential).await, REVOKED, "{credential}");
+    }
+    assert_eq!(state(node, &ann).await, REVOKED);
+    assert_eq!(company.recorded("jwt-subject"), ["ann"]);
+    assert_eq!(Vault::new(node, &ann["Bearer ".len()..]).mounts_of("main").await, 403);
+    let again = json!({"instanceId": "main", "role": "sso", "jwt": ann["Bearer ".len()..]});
+    assert_eq!(node.reason("", "Login", again).await, REVOKED);
+    for rpc in ["CreateToken", "CreateAccessKey"] {
+        let body = json!({"caller": "sso.ann"});
+        node.fails("admin", rpc, body, "PERMISSION_DENIED", "is offboarded").await;
+    }
+    for credential in &others {
+        assert_eq!(state(node, credential).await, "OK");
+    }
+    let question = json!({"instanceId": "main", "secretName": "db"});
+    let callers = node.ok("admin", "ListResourceAccess", question).await.to_string();
+    assert!(callers.contains("owner") && !callers.contains("sso.ann"), "{callers}");
+    let question = json!({
+        "caller": "sso.ann", "action": "GetSecretValue", "instanceId": "main", "secretName": "db",
+    });
+    let verdict = node.ok("admin", "ExplainAccess", question).await;
+    assert_eq!(verdict["explanation"], "sso.ann is offboarded");
+    let listed = node.ok("admin", "ListOffboardings", json!({})).await;
+    assert_eq!(listed["offboardings"], json!([done["offboarding"]]));
+
+    node.clock.advance(Duration::from_secs(1));
+    node.ok("admin", "ReinstateCaller", who("sso.ann")).await;
+    for credential in &for_good {
+        assert_eq!(state(node, credential).await, REVOKED, "{credential}");
+    }
+    for credential in until_reinstated.iter().chain([&team_login(node, "sso", &ann).await]) {
+        assert_eq!(state(node, credential).await, "OK");
+    }
+}
+
+#[tokio::test]
+async fn subject_is_offboarded_at_one_issuer() {
+    let company = Company::start().await;
+    let (node, ann) = (&company.node, company.member(&[]));
+    let namesake = company.with(json!({"iss": "https://partner.invalid"}));
+    let login = team_login(node, "sso", &ann).await;
+    let subject = |issuer: &str| json!({"who": {"issuer": issuer, "subject": "ann"}});
+    node.fails("admin", "OffboardCaller", subject("none"), "NOT_FOUND", "JWT issuer").await;
+    node.ok("admin", "OffboardCaller", subject("sso")).await;
+    let states = [state(node, &ann).await, state(node, &login).await, state(node, &namesake).await];
+    assert_eq!(states, [REVOKED, REVOKED, "OK"]);
+}
+
+#[tokio::test]
+async fn login_token_that_names_no_holder_ends_when_anyone_at_its_issuer_is_offboarded() {
+    let company = Company::start().await;
+    let node = &company.node;
+    let of_previous_release = async |issuer: &str| {
+        let jwt = company.with(json!({"iss": format!("https://{issuer}.invalid"), "sub": "bob"}));
+        let token = team_login(node, issuer, &jwt).await;
+        let id = twinkeep_core::login::mac_key_id();
+        let secret = node.custody.open_access_key(&*node.control.view(), &id).unwrap().unwrap();
+        let key = MacKey::new(secret.danger_expose(), twinkeep_core::id::Incarnation::FIRST, None);
+        let claims = key.verify(&token["Bearer ".len()..]).unwrap().for_command();
+        format!("Bearer {}", key.issue(&claims))
+    };
+    let (own, other) = (of_previous_release("sso").await, of_previous_release("partner").await);
+    assert_eq!(state(node, &own).await, "OK");
+    node.ok("admin", "OffboardCaller", json!({"who": {"caller": "sso.ann"}, "unknown": true}))
+        .await;
+    assert_eq!([state(node, &own).await, state(node, &other).await], [REVOKED, "OK"]);
+}
+
+#[tokio::test]
+async fn issued_credentials_are_listed_and_revoked_on_request() {
+    let node = &Json::start().await;
+    node.ok("admin", "GrantRoles", roles("ann", "ADMIN", "")).await;
+    node.ok("admin", "GrantRoles", roles("heir", "ADMIN", "")).await;
+    let role = json!({"instanceId": "main", "mount": "approle", "name": "web"});
+    let settings = json!({"role": {"name": role, "caller": "web", "appRole": {"roleId": "id"}}});
+    node.ok("admin", "PutLoginRole", settings).await;
+    let issue = async |admin: &str| {
+        node.ok(admin, "CreateAccessKey", json!({"caller": "app"})).await;
+        let secret = node.ok(admin, "CreateSecretId", json!({"role": role})).await;
+        let proof = json!({"roleId": "id", "secretId": secret["secretId"]});
+        let token = bearer(node, admin, "CreateToken", json!({"caller": "heir"})).await;
+        [token, bearer(node, "", "Login", proof).await]
+    };
+    let (by_ann, by_admin) = (issue("ann").await, issue("admin").await);
+
+    let listed = node.ok("admin", "OffboardCaller", who("ann")).await;
+    let kinds: Vec<_> = listed["issued"].as_array().unwrap().iter().map(|it| &it["kind"]).collect();
+    assert_eq!(kinds, ["token", "AccessKey", "secret id"]);
+    let revoking = json!({"who": {"caller": "ann"}, "revokeIssued": true});
+    let own = node.call(&by_ann[0], "OffboardCaller", revoking.clone()).await.to_string();
+    assert!(own.contains("the credential of this call"), "{own}");
+    for credential in &by_ann {
+        assert_eq!(state(node, credential).await, "OK");
+    }
+    assert_eq!(node.ok("admin", "OffboardCaller", revoking).await["revokedIssued"], "3");
+    for (ended, kept) in by_ann.iter().zip(&by_admin) {
+        assert_eq!([state(node, ended).await, state(node, kept).await], [REVOKED, "OK"]);
+    }
+    let rest = node.ok("admin", "OffboardCaller", who("ann")).await;
+    assert!(rest["issued"].as_array().is_none_or(Vec::is_empty), "{rest}");
+}
+
+#[tokio::test]
+async fn offboarding_refuses_a_mistyped_name_and_a_lockout() {
+    let company = Company::start().await;
+    let node = &company.node;
+    node.fails("admin", "OffboardCaller", who("nobody"), "NOT_FOUND", "--unknown").await;
+    let own = node.call("admin", "OffboardCaller", who("admin")).await.to_string();
+    assert!(own.contains("the credential of this call"), "{own}");
+    company.grant("admin", "tenant", "ADMIN", "main").await;
+    assert_eq!(node.reason("tenant", "OffboardCaller", who("owner")).await, "PERMISSION_DENIED");
+
+    company.grant("admin", "group:sso:root", "ADMIN", "").await;
+    let (root, bindings) = (company.member(&["root"]), json!({"pageSize": 1000}));
+    let bindings = node.ok("admin", "ListRoleBindings", bindings).await;
+    let names = bindings["bindings"].as_array().unwrap().iter().map(|it| it["caller"].as_str());
+    for name in names.flatten().filter(|name| *name != "admin" && !name.starts_with("group:")) {
+        node.ok(&root, "OffboardCaller", who(name)).await;
+    }
+    assert_eq!(node.reason(&root, "OffboardCaller", who("admin")).await, "LAST_ADMIN");
+    company.grant("admin", "tenant", "ADMIN", "").await;
+    assert_eq!(node.reason(&root, "RevokeRoles", roles("admin", "ADMIN", "")).await, "LAST_ADMIN");
+}
+
+#[tokio::test]
+async fn signature_of_an_offboarded_approver_does_not_count() {
+    let node = &Json::start().await;
+    enable(node, "").await;
+    let grant = roles("app", "KEY_USER", "main");
+    assert_eq!(node.reason("admin", "GrantRoles", grant.clone()).await, "APPROVAL_REQUIRED");
+    let pending = node.ok("admin", "ListApprovals", json!({})).await;
+    approve(node, pending["approvals"][0]["approvalId"].as_str().unwrap()).await;
+    node.ok("admin", "OffboardCaller", json!({"who": {"caller": "dee"}, "unknown": true})).await;
+    assert_eq!(node.reason("admin", "GrantRoles", grant).await, "APPROVAL_REQUIRED");
+}
+
+#[tokio::test]
+async fn admin_revokes_one_login_token_by_the_id_in_its_records() {
+    let company = Company::start().await;
+    let (node, ann) = (&company.node, company.member(&[]));
+    let (first, second) =
+        (team_login(node, "sso", &ann).await, team_login(node, "sso", &ann).await);
+    let of_first = child(node, &first).await;
+    assert_eq!(company.recorded("jwt-subject"), ["ann"]);
+    let id = company.recorded("token").pop().unwrap();
+    assert_eq!(state(node, &of_first).await, "OK");
+    assert_eq!(company.recorded("jwt-subject"), ["ann"]);
+    let mistyped = format!("tok-{}{}", if id.starts_with("tok-0") { 1 } else { 0 }, &id[5..]);
+    assert_eq!(
+        node.reason("admin", "RevokeToken", json!({"tokenId": mistyped})).await,
+        "NOT_FOUND"
+    );
+    for _ in 0..2 {
+        node.ok("admin", "RevokeToken", json!({"tokenId": id})).await;
+    }
+    let states =
+        [state(node, &first).await, state(node, &of_first).await, state(node, &second).await];
+    assert_eq!(states, [REVOKED, REVOKED, "OK"]);
+}
+
+#[tokio::test]
+async fn login_token_from_before_a_rule_ends_with_the_caller_of_that_rule() {
+    let company = Company::start().await;
+    let (node, mut without_rules) = (&company.node, company.issuer("sso", ""));
+    without_rules["issuer"]["rules"] = json!([]);
+    node.ok("admin", "PutJwtIssuer", without_rules).await;
+    let early = team_login(node, "sso", &company.member(&[])).await;
+    node.ok("admin", "PutJwtIssuer", company.issuer("sso", "")).await;
+    let later = team_login(node, "sso", &company.with(json!({"sub": "bob"}))).await;
+    assert_eq!(state(node, &early).await, "OK");
+    node.ok("admin", "OffboardCaller", json!({"who": {"caller": "sso.ann"}, "unknown": true}))
+        .await;
+    assert_eq!([state(node, &early).await, state(node, &later).await], [REVOKED, "OK"]);
+}
+
+#[tokio::test]
+async fn jwt_without_the_claim_of_its_callers_name_is_blocked_and_a_namesake_is_not() {
+    let company = Company::start().await;
+    let (node, mut issuer) = (&company.node, company.issuer("sso", "groups"));
+    let rule = |team: &str| {
+        let (claims, caller) =
+            (json!([{"name": "of", "pattern": team}]), format!("{team}.{{oid}}"));
+        json!({"claims": claims, "caller": caller, "defaultInstanceId": "main"})
+    };
+    issuer["issuer"]["rules"] = json!([rule("a"), rule("b")]);
+    node.ok("admin", "PutJwtIssuer", issuer).await;
+    assert_eq!(state(node, &company.with(json!({"of": "a", "oid": "x"}))).await, "OK");
+    let (ports, caches) = (node.operations.ports(), node.operations.caches());
+    twinkeep_api::maintenance::record_people(ports, caches, true).await.unwrap();
+    let bare = team_login(node, "sso", &company.with(json!({}))).await;
+    let namesake = company.with(json!({"of": "b", "oid": "x", "sub": "bob"}));
+    node.ok("admin", "OffboardCaller", who("a.x")).await;
+    assert_eq!([state(node, &bare).await, state(node, &namesake).await], [REVOKED, "OK"]);
+    let listed = node.ok("admin", "ListOffboardings", json!({})).await;
+    assert_eq!(listed["offboardings"].as_array().unwrap().len(), 1);
+    node.ok("admin", "ReinstateCaller", who("a.x")).await;
+    node.clock.advance(Duration::from_secs(1));
+    assert_eq!(state(node, &team_login(node, "sso", &company.with(json!({}))).await).await, "OK");
+}
