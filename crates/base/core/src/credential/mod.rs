@@ -320,8 +320,9 @@ pub enum CredentialRefusal {
     NotOffboarded(#[n(0)] String),
     /// The name to offboard may be mistyped.
     #[error(
-        "{0} has no role, policy or credential, and has not signed in; find the name with \
-         `twinkeep access people`, or pass --unknown to offboard it anyway"
+        "{0} has no role, policy or credential, and `twinkeep access people` does not list it; \
+         check the name, then pass --unknown. For someone who only uses login roles, you can also \
+         pass --issuer and --subject"
     )]
     #[n(12)]
     UnknownCaller(#[n(0)] CallerName),

@@ -20,7 +20,7 @@ pub(crate) enum Command {
         /// Also revoke the credentials that they issued to others. This cannot be undone.
         #[arg(long)]
         revoke_issued: bool,
-        /// Accept a caller that has no role, policy or credential, and has not signed in.
+        /// Accept a caller that has no role, policy or credential, and that `people` does not list.
         #[arg(long)]
         unknown: bool,
     },
