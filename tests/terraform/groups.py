@@ -29,6 +29,7 @@ shell(
     "twinkeep --as admin access put-jwt-issuer sso --issuer idp --audience kms --jwks-file jwks.json "
     "--claim hd=example.com --caller staff --groups-claim groups --default-instance main"
 )
+shell("HOME=$PWD terraform-provider-twinkeep install")
 created = Workspace("groups", SOURCE)
 created.set(group=GROUP)
 state = created.apply()
