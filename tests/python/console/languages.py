@@ -36,6 +36,7 @@ UNLINKED = [
     *(f"keys/{page}?key=payments/alias/my-key" for page in ("view", "enable", "cancel-deletion")),
     *(f"keys/{verb}-selected?selected=payments/alias/my-key" for verb in ("tag", "enable", "disable")),
     "access/delete-issuer?name=staff",
+    "access/reinstate?for=leaver",
     "access/login?mount=approle&name=shop",
     "keys/delete-policy?key=payments/alias/my-key",
     "keys/certificate?key=payments/alias/my-key",
