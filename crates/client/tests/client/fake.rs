@@ -262,6 +262,7 @@ impl Cluster {
             }
             let waits_for_client = greeting == Greeting::ClientFirst;
             Server::builder()
+                .http2_max_pending_accept_reset_streams(Some(twinkeep_net::http2::EARLY_RESETS_MAX))
                 .add_service(CryptoServiceServer::from_arc(Arc::clone(&serving)))
                 .add_service(KeyServiceServer::from_arc(Arc::clone(&serving)))
                 .add_service(HealthServer::from_arc(Arc::clone(&serving)))
