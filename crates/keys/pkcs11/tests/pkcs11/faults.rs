@@ -136,7 +136,7 @@ async fn broken_device_opens_the_breaker_and_never_makes_a_ciphertext_invalid() 
             );
         }
         bench.shim.set("").unwrap();
-        until("another agent serves", || bench.agent().is_ok() && bench.agent() != agent).await;
+        until("another agent serves", || bench.agent().is_ok_and(|pid| Ok(pid) != agent)).await;
         bench.under("").await.unwrap();
     }))
     .await;
