@@ -8,7 +8,7 @@ use tempfile::TempDir;
 use twinkeep_report::{Report, Target, Value};
 use twinkeep_tests::Node;
 
-use crate::cells::Cell;
+use crate::cells::{Cell, wide};
 use crate::load::window::Timing;
 use crate::run::Options;
 use crate::series::ROUNDS_MAX;
@@ -30,6 +30,8 @@ pub(crate) struct Bench {
     pub(crate) folder: TempDir,
     /// What was found.
     pub(crate) report: Report,
+    /// The chosen part of the wide table.
+    pub(crate) wide: wide::Selection,
     /// The nodes of the current cell's second cluster.
     second_cluster: Vec<Pid>,
     quick: bool,
@@ -66,6 +68,7 @@ impl Bench {
             echo,
             folder,
             report,
+            wide: options.wide.clone(),
             second_cluster: Vec::new(),
             quick,
             profiles,

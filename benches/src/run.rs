@@ -38,6 +38,8 @@ pub struct Options {
     /// Folder for bench.json and bench.svg.
     #[arg(long, value_name = "FOLDER", default_value = "reports")]
     reports: PathBuf,
+    #[command(flatten)]
+    pub(crate) wide: cells::wide::Selection,
 }
 
 impl Options {

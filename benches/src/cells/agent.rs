@@ -5,8 +5,8 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use rustix::process::{Pid, Signal};
 use twinkeep_report::Target;
-use twinkeep_tests::Cluster;
 use twinkeep_tests::agent::Agent;
+use twinkeep_tests::{Cluster, Node};
 
 use crate::bench::{Bench, Effort};
 use crate::load::sample::median;
@@ -26,7 +26,7 @@ pub(super) async fn run(bench: &mut Bench) -> anyhow::Result<()> {
     let plaintext = STANDARD.encode([7; 1024]);
     let body = serde_json::json!({ "keyId": cluster.first_key()?, "plaintext": plaintext });
     std::fs::write(cluster.path("body"), body.to_string())?;
-    let agent = start_agent(cluster, &leader.zone, https.port())?;
+    let agent = start_agent(cluster, cluster.data_nodes(), &leader.zone, https.port())?;
     let (direct, proxied) =
         (format!("https://{https}"), format!("http://{}", agent.address("proxy.listen")?));
 
@@ -52,9 +52,15 @@ pub(super) async fn run(bench: &mut Bench) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn start_agent(cluster: &Cluster, zone: &str, port: u16) -> anyhow::Result<Agent> {
-    let endpoints: Vec<_> = cluster
-        .data_nodes()
+/// Starts a proxy to some nodes, whose HTTPS listeners have this port.
+pub(super) fn start_agent<'a>(
+    cluster: &Cluster,
+    nodes: impl IntoIterator<Item = &'a Node>,
+    zone: &str,
+    port: u16,
+) -> anyhow::Result<Agent> {
+    let endpoints: Vec<_> = nodes
+        .into_iter()
         .map(|node| format!("{{ zone = '{}', address = '{}' }}", node.zone, node.client_address))
         .collect();
     let config = format!(

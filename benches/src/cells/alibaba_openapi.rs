@@ -24,13 +24,38 @@ use crate::subject::{Load, Subject};
 
 const SIGNED: &str = "host;x-acs-action;x-acs-date;x-acs-signature-nonce;x-acs-version";
 
+/// Shared, because several signers can have one AccessKey.
+static NONCE: AtomicU64 = AtomicU64::new(0);
+
 #[derive(Debug)]
-struct Signer {
+pub(super) struct Signer {
     uri: Uri,
     action: &'static str,
     access_key_id: String,
     secret: hmac::Key,
-    nonce: AtomicU64,
+}
+
+impl Signer {
+    /// The query must be sorted and percent-encoded.
+    pub(super) fn new(
+        address: SocketAddr,
+        credential: &v1::CreateAccessKeyResponse,
+        action: &'static str,
+        query: &str,
+    ) -> anyhow::Result<Self> {
+        let access_key = credential.access_key.as_ref().context("no AccessKey")?;
+        Ok(Self {
+            uri: format!("https://{address}/?{query}").parse()?,
+            action,
+            access_key_id: access_key.access_key_id.clone(),
+            secret: hmac::Key::new(hmac::HMAC_SHA256, credential.secret_access_key.as_bytes()),
+        })
+    }
+}
+
+/// Returns base64 that is percent-encoded.
+pub(super) fn query_base64(bytes: &[u8]) -> String {
+    STANDARD.encode(bytes).replace('+', "%2B").replace('/', "%2F").replace('=', "%3D")
 }
 
 pub(super) fn sha256(text: &str) -> String {
@@ -41,7 +66,7 @@ impl Heads for Signer {
     fn next(&self) -> anyhow::Result<Request<()>> {
         let now = UNIX_EPOCH + Duration::from_millis(twinkeep_tests::unix_ms());
         let date = humantime::format_rfc3339_seconds(now).to_string();
-        let nonce = format!("{:032x}", self.nonce.fetch_add(1, Ordering::Relaxed));
+        let nonce = format!("{:032x}", NONCE.fetch_add(1, Ordering::Relaxed));
         let host = self.uri.authority().context("no host")?.as_str();
         let mut request = Request::post(self.uri.clone());
         let mut canonical = format!("POST\n/\n{}\n", self.uri.query().context("no query")?);
@@ -71,13 +96,7 @@ pub(crate) async fn signed(
     let request = v1::CreateAccessKeyRequest { caller: "app".to_owned(), ..Default::default() };
     let created = cluster.client("admin")?.create_access_key(request).await?;
     cluster.until_caught_up().await?;
-    let signer = Signer {
-        uri: format!("https://{address}/?{query}").parse()?,
-        action,
-        access_key_id: created.access_key.context("no AccessKey")?.access_key_id,
-        secret: hmac::Key::new(hmac::HMAC_SHA256, created.secret_access_key.as_bytes()),
-        nonce: AtomicU64::new(0),
-    };
+    let signer = Signer::new(address, &created, action, query)?;
     Ok(Call { heads: Some(Arc::new(signer)), ..Call::same("/", Bytes::new()) })
 }
 
@@ -85,8 +104,7 @@ pub(crate) async fn signed(
 pub(super) async fn subject(bench: &Bench) -> anyhow::Result<Subject> {
     let cluster = bench.nodes.cluster();
     let key_id = cluster.first_key()?;
-    let plaintext = STANDARD.encode(requests::encrypt(&key_id, 1024).plaintext);
-    let plaintext = plaintext.replace('+', "%2B").replace('/', "%2F").replace('=', "%3D");
+    let plaintext = query_base64(&requests::encrypt(&key_id, 1024).plaintext);
     let server = bench.nodes.https(&bench.follower)?;
     let query = format!("KeyId={key_id}&Plaintext={plaintext}");
     let call = signed(cluster, server.address, "Encrypt", &query).await?;

@@ -1,6 +1,7 @@
 //! Encrypt over the AWS KMS API, compared with unary gRPC. Each request has its own invocation id
 //! and signature.
 
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, UNIX_EPOCH};
@@ -10,7 +11,7 @@ use aws_lc_rs::hmac;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use http::{Request, Uri};
-use serde_json::json;
+use serde_json::{Value, json};
 use twinkeep_client::v1;
 use twinkeep_report::Target;
 use twinkeep_tests::Node;
@@ -30,6 +31,7 @@ const SIGNED: &str = "amz-sdk-invocation-id;content-type;host;x-amz-date;x-amz-t
 #[derive(Debug)]
 struct Signer {
     uri: Uri,
+    target: String,
     access_key_id: String,
     time: String,
     scope: String,
@@ -39,7 +41,7 @@ struct Signer {
 }
 
 impl Signer {
-    fn new(uri: Uri, credential: v1::CreateAccessKeyResponse, body: &str) -> Self {
+    fn new(uri: Uri, credential: &v1::CreateAccessKeyResponse, action: &str, body: &str) -> Self {
         let now = UNIX_EPOCH + Duration::from_millis(twinkeep_tests::unix_ms());
         let time = humantime::format_rfc3339_seconds(now).to_string().replace(['-', ':'], "");
         let scope = format!("{}/us-east-1/kms/aws4_request", &time[..8]);
@@ -48,9 +50,10 @@ impl Signer {
         for part in scope.split('/') {
             key = hmac::Key::new(hmac::HMAC_SHA256, hmac::sign(&key, part.as_bytes()).as_ref());
         }
-        let access_key_id = credential.access_key.unwrap_or_default().access_key_id;
+        let access_key_id = credential.access_key.clone().unwrap_or_default().access_key_id;
         Self {
             uri,
+            target: format!("TrentService.{action}"),
             access_key_id,
             time,
             scope,
@@ -66,8 +69,7 @@ impl Heads for Signer {
         let Self { access_key_id, time, scope, .. } = self;
         let invocation = format!("{:036x}", self.invocation.fetch_add(1, Ordering::Relaxed));
         let host = self.uri.authority().context("no host")?.as_str();
-        let values =
-            [invocation.as_str(), "application/x-amz-json-1.1", host, time, "TrentService.Encrypt"];
+        let values = [invocation.as_str(), "application/x-amz-json-1.1", host, time, &self.target];
         let (mut request, mut canonical) =
             (Request::post(self.uri.clone()), "POST\n/\n\n".to_owned());
         for (name, value) in SIGNED.split(';').zip(values) {
@@ -85,6 +87,18 @@ impl Heads for Signer {
     }
 }
 
+/// Returns a call that an AccessKey signs.
+pub(super) fn signed(
+    address: SocketAddr,
+    credential: &v1::CreateAccessKeyResponse,
+    action: &str,
+    body: &Value,
+) -> anyhow::Result<Call> {
+    let body = body.to_string();
+    let signer = Signer::new(format!("https://{address}/").parse()?, credential, action, &body);
+    Ok(Call { heads: Some(Arc::new(signer)), ..Call::same("/", body.into()) })
+}
+
 /// Returns Encrypt of 1 KiB with a new AccessKey.
 pub(super) async fn subject(nodes: &Nodes, node: &Node) -> anyhow::Result<Subject> {
     let cluster = nodes.cluster();
@@ -94,10 +108,9 @@ pub(super) async fn subject(nodes: &Nodes, node: &Node) -> anyhow::Result<Subjec
     let request = v1::DescribeKeyRequest { key_id: cluster.first_key()?, ..Default::default() };
     let key = cluster.client(APP)?.describe_key(request).await?.key.context("no key")?;
     let plaintext = STANDARD.encode(requests::encrypt(&key.key_id, 1024).plaintext);
-    let body = json!({"KeyId": key.aws_arn, "Plaintext": plaintext}).to_string();
+    let body = json!({"KeyId": key.aws_arn, "Plaintext": plaintext});
     let server = nodes.https(node)?;
-    let signer = Signer::new(format!("https://{}/", server.address).parse()?, credential, &body);
-    let call = Call { heads: Some(Arc::new(signer)), ..Call::same("/", body.into()) };
+    let call = signed(server.address, &credential, "Encrypt", &body)?;
     Ok(Subject::alone(server, call, Load::Unary(64)))
 }
 

@@ -51,17 +51,26 @@ async fn measure(bench: &Bench, subject: &Subject) -> anyhow::Result<Sample> {
     let request = requests::encrypt(&bench.nodes.cluster().first_key()?, SIZE);
     let window = Window::new();
     let tally = Tally::new(&window);
+    let (passed, _) = tokio::try_join!(
+        stage.run(&window, bench.timing(Effort::Gate)),
+        repeat(IN_FLIGHT, &tally, || client.encrypt(request.clone())),
+    )?;
+    Ok(Sample::of(&tally, &passed))
+}
+
+/// Keeps calls of the client library in flight until the window is over.
+pub(super) async fn repeat<A, F: Future<Output = Result<A, twinkeep_client::Error>>>(
+    in_flight: usize,
+    tally: &Tally<'_>,
+    call: impl Fn() -> F,
+) -> anyhow::Result<()> {
     let lane = |_| async {
-        while !window.is_over() {
+        while !tally.window().is_over() {
             let sent = Instant::now();
-            client.encrypt(request.clone()).await.context("the client library failed")?;
+            call().await.context("the client library failed")?;
             tally.note(sent, sent, Ok::<_, CallError>(()))?;
         }
         anyhow::Ok(())
     };
-    let (passed, _) = tokio::try_join!(
-        stage.run(&window, bench.timing(Effort::Gate)),
-        try_join_all((0..IN_FLIGHT).map(lane)),
-    )?;
-    Ok(Sample::of(&tally, &passed))
+    try_join_all((0..in_flight).map(lane)).await.map(drop)
 }

@@ -29,6 +29,7 @@ mod stream;
 mod unary;
 mod variants;
 mod vault;
+pub(crate) mod wide;
 
 use std::time::Duration;
 
@@ -76,6 +77,8 @@ cells! {
     "compat-aws" "Encrypt over the AWS KMS API, beside unary gRPC" aws::run;
     "compat-vault" "transit encrypt and KV read over the Vault API, beside Vault with file audit"
         vault::same_api;
+    "wide" "every frequent operation through every interface, beside Vault on Raft storage"
+        wide::run;
     "logins"
         "AppRole logins beside Vault with file audit, and calls with short-lived and stored tokens"
         vault::logins;

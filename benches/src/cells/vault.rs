@@ -17,9 +17,11 @@ use crate::servers::vault::{self, Vault};
 use crate::subject::{Load, Subject};
 
 const IN_FLIGHT: usize = 64;
+/// The caller to which [`node`] gives the first instance.
+pub(super) const CALLER: &str = "load";
 
 /// Returns Vault's path, or reports a skip.
-fn program() -> anyhow::Result<Option<PathBuf>> {
+pub(super) fn program() -> anyhow::Result<Option<PathBuf>> {
     let program = tools()?.join("bin/vault");
     if !program.exists() || !is_in_private_network() {
         println!("skipped: needs Vault (scripts/setup bench), and root for a network namespace");
@@ -63,7 +65,7 @@ pub(super) async fn node(nodes: &Nodes, node: &Node) -> anyhow::Result<Server> {
          for role in KEY_ADMIN KEY_USER; do $admin grant load --role $role --instance main; done
          $admin put-policy --caller load --instance main --template secret-admin",
     )?;
-    let node = nodes.with_token(node, "load").await?;
+    let node = nodes.with_token(node, CALLER).await?;
     vault::seed(&node).await?;
     Ok(node)
 }

@@ -17,6 +17,7 @@ use tokio_util::either::Either;
 
 use super::closed::Call;
 use super::tally::Tally;
+use super::wire::CallError;
 use crate::servers::Server;
 
 pub(crate) type Connection = Either<TlsStream<TcpStream>, TcpStream>;
@@ -58,7 +59,9 @@ pub(crate) async fn run(
             while !is_complete(&response)? {
                 ensure!(connection.read_buf(&mut response).await? > 0, "the connection was closed");
             }
-            tally.note(sent, sent, Ok(()))?;
+            let refused = call.refusal.and_then(|refusal| refusal(&response));
+            let refused = refused.map(|(code, message)| CallError::Refused { code, message });
+            tally.note(sent, sent, refused.map_or(Ok(()), Err))?;
         }
         anyhow::Ok(())
     };
@@ -83,12 +86,19 @@ fn is_complete(received: &[u8]) -> anyhow::Result<bool> {
         return Ok(false);
     };
     ensure!(received.starts_with(b"HTTP/1.1 200"), "{}", String::from_utf8_lossy(received));
-    let mut lines = std::str::from_utf8(&received[..end])?.lines();
-    let length = lines.find_map(|line| {
-        let (name, value) = line.split_once(": ")?;
-        name.eq_ignore_ascii_case("content-length").then_some(value)
-    });
-    Ok(received.len() >= end + 4 + length.context("no content-length")?.parse::<usize>()?)
+    let head = std::str::from_utf8(&received[..end])?;
+    let header = |wanted: &str| {
+        let mut headers = head.lines().filter_map(|line| line.split_once(": "));
+        headers.find_map(|(name, value)| name.eq_ignore_ascii_case(wanted).then_some(value))
+    };
+    match header("content-length") {
+        Some(length) => Ok(received.len() >= end + 4 + length.parse::<usize>()?),
+        None => {
+            ensure!(header("transfer-encoding") == Some("chunked"), "no content-length");
+            // The bodies are JSON, in which the last chunk's bytes do not occur.
+            Ok(received.ends_with(b"\r\n0\r\n\r\n"))
+        }
+    }
 }
 
 #[cfg(test)]
@@ -97,9 +107,13 @@ mod tests {
 
     #[test]
     fn only_a_whole_successful_response_counts() {
-        let whole = b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\nx: y\r\n\r\n{}";
-        assert!((0..whole.len()).all(|len| !is_complete(&whole[..len]).unwrap()));
-        assert!(is_complete(whole).unwrap());
+        for whole in [
+            &b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\nx: y\r\n\r\n{}"[..],
+            b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n2\r\n{}\r\n0\r\n\r\n",
+        ] {
+            assert!((0..whole.len()).all(|len| !is_complete(&whole[..len]).unwrap()));
+            assert!(is_complete(whole).unwrap());
+        }
         assert!(is_complete(b"HTTP/1.1 403 Forbidden\r\ncontent-length: 0\r\n\r\n").is_err());
     }
 }

@@ -207,13 +207,13 @@ impl Opened<'_> {
 
 /// Reads a body to its end. Nearly always it is one piece, which is not copied.
 async fn read_body(body: &mut RecvStream) -> Result<Bytes, CallError> {
-    let mut message = Bytes::new();
+    let (mut first, mut rest) = (Bytes::new(), Vec::new());
     while let Some(piece) = body.data().await {
         let piece = piece?;
         body.flow_control().release_capacity(piece.len())?;
-        message = if message.is_empty() { piece } else { [message, piece].concat().into() };
+        if first.is_empty() { first = piece } else { rest.push(piece) }
     }
-    Ok(message)
+    Ok(if rest.is_empty() { first } else { [vec![first], rest].concat().concat().into() })
 }
 
 /// Fails when headers or trailers hold a status other than OK.

@@ -167,6 +167,7 @@ impl Nodes {
     ) -> anyhow::Result<String> {
         let usage = match spec {
             v1::KeySpec::Aes256 => v1::KeyUsage::EncryptDecrypt,
+            v1::KeySpec::Hmac256 => v1::KeyUsage::GenerateVerifyMac,
             _ => v1::KeyUsage::SignVerify,
         };
         let request = v1::CreateKeyRequest {
