@@ -23,7 +23,7 @@ use crate::bucket::{BucketError, text};
 
 /// Starts the line on standard error with which a command says that it will retry.
 pub const WAITING: &str = "waiting for the bucket: ";
-/// How the error for OSS's `FileImmutable` begins.
+/// How the error for an existing object in a write-once bucket begins.
 pub(crate) const IMMUTABLE: &str =
     "the bucket's retention policy forbids replacing or deleting the object";
 /// How long a command repeats one request.
@@ -164,7 +164,13 @@ fn refusal(status: StatusCode, code: &str) -> BucketError {
             "the session token is not valid for the access key id"
         }
         ("RequestTimeTooSkewed", _) => "this machine's clock differs too much from the server's",
-        ("FileImmutable", 409) => IMMUTABLE,
+        // Of OSS and R2, then of Cloud Storage.
+        ("FileImmutable" | "ObjectLockedByBucketPolicy", 409)
+        | ("RetentionPolicyNotMet" | "ObjectUnderActiveHold", 403) => IMMUTABLE,
+        ("UserDisable" | "UserSuspended" | "AccountProblem" | "AllAccessDisabled", _) => {
+            "the provider has suspended the account or the bucket; check for unpaid bills, or ask \
+             its support"
+        }
         ("InvalidObjectState", _) => {
             "the object is in an archive storage class; restore it at the provider first \
              (RestoreObject), and keep lifecycle rules from archiving this prefix"
@@ -184,13 +190,14 @@ fn refusal(status: StatusCode, code: &str) -> BucketError {
             "the provider's KMS key that encrypts the bucket cannot be used; check that it \
              exists and is enabled"
         }
+        // Ceph sends its code with status 403.
+        ("XMinioAdminBucketQuotaExceeded" | "QuotaExceeded", _) | (_, 507) => "the bucket is full",
         (_, 401 | 403) => {
             "the access key lacks permission; writing needs PutObject, reading needs ListBucket \
              (ListObjects on OSS) and GetObject, snapshot retention needs ListBucket and \
              DeleteObject, and a bucket with SSE-KMS also needs kms:GenerateDataKey and \
              kms:Decrypt on its key"
         }
-        ("XMinioAdminBucketQuotaExceeded" | "QuotaExceeded", _) | (_, 507) => "the bucket is full",
         _ if is_transient(status) => "the server is unavailable",
         _ => "the server refused the request",
     };

@@ -133,12 +133,34 @@ async fn refusals_name_the_services_own_cause() {
         (400, "ExpiredToken", "has expired"),
         (403, "SecurityTokenExpired", "has expired"),
         (507, "XMinioStorageFull", "is full"),
+        (403, "QuotaExceeded", "is full"),
+        (403, "UserDisable", "suspended"),
+        (403, "UserSuspended", "suspended"),
+        (403, "AccountProblem", "suspended"),
+        (403, "AllAccessDisabled", "suspended"),
     ] {
         let body: &'static str = format!("<Error><Code>{code}</Code></Error>").leak();
         let mut responses = [(status, body)].into_iter();
         let address = serve(&World::new(&[1]), move |_| responses.next().unwrap_or(OK));
         let error = Bucket::open(&bucket_at(address)).unwrap().get("object", 1).await.unwrap_err();
         assert!(error.0.contains(words) && error.0.contains(code), "{error}");
+    }
+}
+
+/// After a lost response, delivery to Cloud Storage or R2 stayed at the object that was stored.
+#[tokio::test]
+async fn locked_object_counts_as_written_at_every_provider() {
+    for (status, code, expected) in [
+        (409, "FileImmutable", true),
+        (403, "RetentionPolicyNotMet", true),
+        (403, "ObjectUnderActiveHold", true),
+        (409, "ObjectLockedByBucketPolicy", true),
+        (403, "AccessDenied", false),
+    ] {
+        let body: &'static str = format!("<Error><Code>{code}</Code></Error>").leak();
+        let address = serve(&World::new(&[1]), move |_| (status, body));
+        let bucket = Bucket::open(&bucket_at(address)).unwrap();
+        assert_eq!(bucket.put_once("object", "x".into()).await.is_ok(), expected, "{code}");
     }
 }
 
