@@ -207,7 +207,8 @@ impl<'a> Unverified<'a> {
         let claims: Value =
             jsonwebtoken::dangerous::insecure_decode_claims(text).map_err(|_| MALFORMED)?;
         let issuer = claims["iss"].as_str().ok_or(UNTRUSTED)?.to_owned();
-        Ok(Self { text, algorithm: header.alg, key_id: header.kid, issuer })
+        let key_id = header.kid.filter(|id| !id.is_empty());
+        Ok(Self { text, algorithm: header.alg, key_id, issuer })
     }
 
     /// Returns the issuer that it claims to be from.

@@ -1,7 +1,8 @@
 //! Reads a JSON Web Key Set, and checks that each of its keys can verify a signature.
 //!
 //! It tolerates what providers publish against RFC 7518: `null` or an empty text for an absent
-//! member, leading zeros or their absence in numbers, and padding in base64.
+//! member, leading zeros or their absence in numbers, and base64 with padding, line breaks or
+//! unused bits that are set.
 
 use aws_lc_rs::digest::{SHA256, digest};
 use aws_lc_rs::signature::{
@@ -9,7 +10,8 @@ use aws_lc_rs::signature::{
     RSA_PKCS1_2048_8192_SHA256, RsaPublicKeyComponents,
 };
 use base64::Engine as _;
-use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use base64::alphabet::URL_SAFE;
+use base64::engine::general_purpose::{GeneralPurpose, NO_PAD};
 use jsonwebtoken::Algorithm::{ES256, ES384};
 use jsonwebtoken::jwk::Jwk;
 use jsonwebtoken::{AlgorithmFamily, DecodingKey, DecodingKeyKind};
@@ -27,6 +29,8 @@ pub const KEY_SET_BYTES_MAX: usize = 64 << 10;
 const KEYS_MAX: usize = 32;
 /// Most keys that a message names.
 const NAMED_MAX: usize = 8;
+const BASE64: GeneralPurpose =
+    GeneralPurpose::new(&URL_SAFE, NO_PAD.with_decode_allow_trailing_bits(true));
 
 /// An issuer's public signing keys.
 #[derive(Debug)]
@@ -211,8 +215,8 @@ fn member<'a>(jwk: &'a Value, name: &str) -> Option<&'a Value> {
 }
 
 fn bytes(jwk: &Value, name: &str) -> Result<Vec<u8>, String> {
-    let text = member(jwk, name).and_then(Value::as_str);
-    let bytes = text.and_then(|text| URL_SAFE_NO_PAD.decode(text.trim_end_matches('=')).ok());
+    let text = member(jwk, name).and_then(Value::as_str).map(|text| text.replace(['\r', '\n'], ""));
+    let bytes = text.and_then(|text| BASE64.decode(text.trim_end_matches('=')).ok());
     bytes.ok_or_else(|| format!("`{name}` is missing or not in base64url"))
 }
 

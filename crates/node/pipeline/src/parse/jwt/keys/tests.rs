@@ -1,6 +1,7 @@
 use aws_lc_rs::rand::SystemRandom;
 use aws_lc_rs::rsa::KeySize;
 use aws_lc_rs::signature::{Ed25519KeyPair, KeyPair as _, RSA_PKCS1_SHA256, RsaKeyPair};
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use proptest::prelude::*;
 use serde_json::json;
 
@@ -57,6 +58,24 @@ fn rsa_key_verifies_in_each_form_that_providers_publish() {
     ] {
         let jwk = with(json!({"kty": "RSA", "n": encoded(&n), "e": "AQAB"}), &changes);
         assert!(verifies(&jwk, &token), "{changes}");
+    }
+}
+
+/// Go's decoder, and so Vault, skips line breaks and ignores the unused bits of the last character.
+#[test]
+fn key_may_have_line_breaks_and_unused_bits_in_base64() {
+    for x in [format!("{}\r\n{}=\n", &X[..20], &X[20..]), format!("{}Z", &X[..42])] {
+        assert_eq!(parse(&[p256(&json!({"x": x}))]).unwrap().keys.len(), 1, "{x}");
+    }
+}
+
+#[test]
+fn token_with_an_empty_key_id_may_be_of_any_key() {
+    let set = parse(&[p256(&json!({}))]).unwrap();
+    for (id, expected) in [("", true), ("one", true), ("other", false)] {
+        let parts = [json!({"alg": "ES256", "kid": id}), json!({"iss": "corp"})];
+        let text = parts.map(|part| encoded(part.to_string())).join(".") + ".AA";
+        assert_eq!(set.has_key_for(&Unverified::parse(&text).unwrap()), expected, "{id}");
     }
 }
 
