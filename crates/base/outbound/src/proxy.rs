@@ -156,7 +156,7 @@ impl Proxy {
         let response = timeout(TUNNEL_MAX, self.request(&mut stream, target)).await;
         let response = response.map_err(|_| failed(&Error::Timeout(TUNNEL_MAX)))?;
         let refused = |why: &str| Error::Proxy(format!("the proxy {self} {why}"));
-        match status(&response.map_err(|error| failed(&error))?) {
+        match response.map_err(|error| failed(&error))? {
             Some(status) if status.is_success() => Ok(stream),
             Some(status) if crate::is_transient(status) => Err(failed(&status)),
             Some(StatusCode::PROXY_AUTHENTICATION_REQUIRED) => Err(refused(
@@ -170,8 +170,12 @@ impl Proxy {
         }
     }
 
-    /// Returns the head of the response, and reads no byte beyond it.
-    async fn request(&self, stream: &mut TcpStream, target: &str) -> std::io::Result<Vec<u8>> {
+    /// Returns the status of the final response if that is HTTP, and reads no byte beyond its head.
+    async fn request(
+        &self,
+        stream: &mut TcpStream,
+        target: &str,
+    ) -> std::io::Result<Option<StatusCode>> {
         let mut request =
             format!("CONNECT {target} HTTP/1.1\r\nHost: {target}\r\nUser-Agent: {AGENT}\r\n");
         if let Some(value) = self.authorization.as_ref().and_then(|value| value.to_str().ok()) {
@@ -179,10 +183,17 @@ impl Proxy {
         }
         stream.write_all((request + "\r\n").as_bytes()).await?;
         let mut head = Vec::new();
-        while head.len() < RESPONSE_BYTES_MAX && !head.ends_with(b"\r\n\r\n") {
+        for _ in 0..RESPONSE_BYTES_MAX {
             head.push(stream.read_u8().await?);
+            // A line may end without a carriage return (RFC 9112, section 2.2).
+            if head.ends_with(b"\n\r\n") || head.ends_with(b"\n\n") {
+                match status(&head) {
+                    Some(interim) if interim.is_informational() => head.clear(),
+                    last => return Ok(last),
+                }
+            }
         }
-        Ok(head)
+        Ok(None)
     }
 }
 
@@ -241,6 +252,21 @@ mod tests {
         assert!(request.starts_with("CONNECT db.invalid:3306 HTTP/1.1\r\n"), "{request}");
         assert!(request.contains("Proxy-Authorization: Basic YW5uOnBAc3M=\r\n"), "{request}");
         assert!(!format!("{guard:?}").contains("YW5u"));
+    }
+
+    #[tokio::test]
+    async fn tunnel_opens_after_an_interim_response_or_bare_line_feeds() {
+        for response in [
+            "HTTP/1.1 100 Continue\r\n\r\nHTTP/1.1 200 OK\r\n\r\nhello",
+            "HTTP/1.0 200 OK\nProxy-agent: x\n\nhello",
+            "HTTP/1.0 200 OK\n\r\nhello",
+        ] {
+            let (guard, _proxy) = start(response, &["db.invalid:3306"]).await;
+            let mut greeting = String::new();
+            let mut stream = dial(&guard, "db.invalid:3306").await.unwrap();
+            stream.read_to_string(&mut greeting).await.unwrap();
+            assert_eq!(greeting, "hello", "{response}");
+        }
     }
 
     #[tokio::test]
