@@ -149,22 +149,26 @@ async fn race_tunnels(proxy: &Proxy, addresses: Vec<SocketAddr>) -> Result<TcpSt
     race_with(addresses, tunnel, Error::Connection("the name has no address".to_owned())).await
 }
 
-/// Starts each attempt when the previous one has failed or used up its head start. Returns
-/// `failure` if there is no address.
+/// Starts each attempt when the previous one has failed or used up its head start. If all fail,
+/// returns the first address's error, because the resolver puts addresses without a route last.
+/// Returns `failure` if there is no address.
 async fn race_with<E, F: Future<Output = Result<TcpStream, E>>>(
     addresses: Vec<SocketAddr>,
     attempt: impl Fn(SocketAddr) -> F,
     mut failure: E,
 ) -> Result<TcpStream, E> {
-    let mut waiting = alternate_families(addresses).into_iter().take(ADDRESSES_MAX);
+    let mut waiting = alternate_families(addresses).into_iter().take(ADDRESSES_MAX).enumerate();
     let mut attempts = FuturesUnordered::new();
     loop {
-        attempts.extend(waiting.next().map(&attempt));
+        if let Some((index, address)) = waiting.next() {
+            let started = attempt(address);
+            attempts.push(async move { (index, started.await) });
+        }
         match timeout(HEAD_START, attempts.next()).await {
-            Ok(Some(Ok(stream))) => return Ok(stream),
-            Ok(Some(Err(error))) => failure = error,
+            Ok(Some((_, Ok(stream)))) => return Ok(stream),
+            Ok(Some((0, Err(error)))) => failure = error,
             Ok(None) => return Err(failure),
-            Err(_) => {}
+            Ok(Some(_)) | Err(_) => {}
         }
     }
 }
@@ -265,6 +269,14 @@ mod tests {
         let dial = async { race_tunnels(&proxy, addresses).await.unwrap() };
         let (_open, mut stream) = tokio::join!(serve, dial);
         assert_eq!(stream.read_u8().await.unwrap(), b'3');
+    }
+
+    /// A host without an IPv6 route blamed the network for a server that was only stopped.
+    #[tokio::test]
+    async fn failure_of_the_preferred_address_is_reported() {
+        let addresses = (1..=3).map(|port| SocketAddr::from(([127, 0, 0, 1], port))).collect();
+        let fail = |address: SocketAddr| std::future::ready(Err(address.port()));
+        assert_eq!(race_with(addresses, fail, 0_u16).await.unwrap_err(), 1);
     }
 
     #[test]
