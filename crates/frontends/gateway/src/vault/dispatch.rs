@@ -58,7 +58,7 @@ const TRANSIT: Section = Section {
     mount_type: "transit",
 };
 const KV: Section =
-    Section { prefix: "secret", routes: kv::ROUTES, refused: &[], mount_type: "kv" };
+    Section { prefix: "secret", routes: kv::ROUTES, refused: kv::REFUSED, mount_type: "kv" };
 const KV_1: Section =
     Section { prefix: "kv", routes: kv::unversioned::ROUTES, refused: &[], mount_type: "kv" };
 const AUTH: Section =

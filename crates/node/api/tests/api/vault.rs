@@ -280,6 +280,10 @@ async fn lists_are_paged_as_in_openbao() {
         assert_eq!(ann.status("LIST", &format!("{folder}?exclude_deleted=true")).await, 400);
     }
     assert_eq!(ann.status("GET", "transit/keys?scan=true").await, 400);
+    // OpenBao's client would take a 404 for an empty folder.
+    for rest in ["?list=true", "/b?scan=true"] {
+        assert_eq!(ann.status("GET", &format!("secret/detailed-metadata{rest}")).await, 400);
+    }
     for name in ["b/x", "b/y/z", "b-"] {
         ann.data("PUT", &format!("secret/data/{name}"), json!({"data": {}})).await;
     }

@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 use serde::Serialize;
 use twinkeep_proto::v1::{self, ErrorReason};
 
-use super::call::{Call, Route};
+use super::call::{Call, Refused, Route};
 use super::error::Error;
 use super::reply::{Outcome, Reply, time};
 
@@ -43,6 +43,12 @@ pub(super) const ROUTES: &[Route] = &[
     route!(Write "config", Write, settings::write, ["UpdateInstance"],
         "max_versions cas_required delete_version_after"),
 ];
+
+/// OpenBao's client takes the 404 of an unknown path for an empty list.
+pub(super) const REFUSED: &[Refused] = &[Refused {
+    path: "detailed-metadata/*path",
+    reason: "list `metadata`, and then read the metadata of each secret",
+}];
 
 /// Returns the instance and the name of the secret that a request changes.
 fn target(call: &Call<'_>) -> Result<(String, String), Error> {
