@@ -136,7 +136,7 @@ impl<'a> Session<'a> {
             [Code::DENIED, Code::NOT_FOUND, Code::DISABLED, Code::STATE].contains(&error.code)
                 && error.request.is_some()
         };
-        self.signer.client.run_action(self.action.kind, attempt, may_be_stale).await
+        self.calls.run(&self.signer.client, self.action.kind, attempt, may_be_stale).await
     }
 
     /// RPCs deny a missing key, so that it looks like another tenant's. AWS's clients need

@@ -4,6 +4,8 @@
 //! the node catches up with the leader as the action's [`Kind`] and the front end's [`CatchUp`]
 //! say.
 
+use std::sync::atomic::{AtomicBool, Ordering};
+
 use bytes::Bytes;
 use parking_lot::Mutex;
 use prost::Message;
@@ -61,17 +63,49 @@ pub(crate) enum CatchUp {
     AfterCalls,
 }
 
+/// Why an action is refused unless [`ActionCalls::is_current`].
+pub(crate) const NOT_CURRENT: &str =
+    "this node has not heard from a leader, so its state may be outdated; call another node";
+
 /// Makes the RPCs of one action, and picks the request id of its response.
 pub(crate) struct ActionCalls {
     /// The RPCs that the action may call, with the main one first.
     rpcs: &'static [&'static str],
     catch_up: CatchUp,
     request: Mutex<Option<RequestId>>,
+    is_current: AtomicBool,
 }
 
 impl ActionCalls {
     pub(crate) const fn new(rpcs: &'static [&'static str], catch_up: CatchUp) -> Self {
-        Self { rpcs, catch_up, request: Mutex::new(None) }
+        Self { rpcs, catch_up, request: Mutex::new(None), is_current: AtomicBool::new(false) }
+    }
+
+    /// Says whether the front end has caught up with the leader since the request arrived.
+    pub(crate) fn with_current_state(self, is_current: bool) -> Self {
+        Self { is_current: is_current.into(), ..self }
+    }
+
+    /// Tells whether this node has every change that was acknowledged before the request arrived.
+    /// Otherwise an action must not decide from a read that a write, or a part of one, is needless.
+    pub(crate) fn is_current(&self) -> bool {
+        self.is_current.load(Ordering::Relaxed)
+    }
+
+    /// Runs an action, and catches up with the leader before it or after a refusal.
+    pub(crate) async fn run<T, E, F: Future<Output = Result<T, E>>>(
+        &self,
+        client: &LocalClient<'_>,
+        kind: Kind,
+        attempt: impl Fn() -> F,
+        may_be_stale: fn(&E) -> bool,
+    ) -> Result<T, E> {
+        if kind == Kind::Use {
+            return client.retry_after_catch_up(attempt, may_be_stale).await;
+        }
+        let is_current = client.operations().catch_up().await;
+        self.is_current.store(is_current, Ordering::Relaxed);
+        attempt().await
     }
 
     /// Calls an RPC, with retries. Its messages are encoded so that this crate does not compile
@@ -136,20 +170,4 @@ impl ActionCalls {
 /// Decodes a response of [`ActionCalls::call`].
 pub(crate) fn decode<M: Message + Default>(response: Bytes) -> M {
     M::decode(response).expect("this process encoded the response")
-}
-
-impl LocalClient<'_> {
-    /// Runs an action, and catches up with the leader before it or after a refusal.
-    pub(crate) async fn run_action<T, E, F: Future<Output = Result<T, E>>>(
-        &self,
-        kind: Kind,
-        attempt: impl Fn() -> F,
-        may_be_stale: fn(&E) -> bool,
-    ) -> Result<T, E> {
-        if kind == Kind::Use {
-            return self.retry_after_catch_up(attempt, may_be_stale).await;
-        }
-        self.operations().catch_up().await;
-        attempt().await
-    }
 }

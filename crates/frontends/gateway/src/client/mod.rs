@@ -36,7 +36,7 @@ use twinkeep_proto::v1::Tag;
 use twinkeep_proto::v1::method::{self, Method};
 use zeroize::Zeroizing;
 
-pub(crate) use self::action::{ActionCalls, CatchUp, Kind, decode};
+pub(crate) use self::action::{ActionCalls, CatchUp, Kind, NOT_CURRENT, decode};
 pub(crate) use self::retry::Retries;
 use crate::routing::Report;
 

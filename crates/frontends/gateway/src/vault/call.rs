@@ -15,7 +15,7 @@ use super::error::Error;
 use super::params::Params;
 use super::reply::{Outcome, Reply};
 use super::target::Verb;
-use crate::client::{ActionCalls, Kind, LocalClient, Retries, decode, rpc_of};
+use crate::client::{ActionCalls, Kind, LocalClient, NOT_CURRENT, Retries, decode, rpc_of};
 use crate::routing::READ_ONLY;
 
 /// How long a use of a key is retried while its newest version is being replicated.
@@ -92,6 +92,14 @@ impl<'a> Call<'a> {
 
     pub(super) fn mount(&self) -> &'a MountPath {
         self.mount.expect("only an engine's routes use their mount")
+    }
+
+    /// Fails unless a read can decide what the request writes.
+    pub(super) fn check_current(&self) -> Result<(), Error> {
+        if self.calls.is_current() {
+            return Ok(());
+        }
+        Err(Error::new(StatusCode::SERVICE_UNAVAILABLE, NOT_CURRENT))
     }
 
     /// Calls an RPC that uses a key or reads a secret, without encoding its messages.

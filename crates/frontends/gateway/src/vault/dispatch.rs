@@ -190,6 +190,8 @@ struct Incoming {
     token: Zeroizing<Box<str>>,
     peer: Arc<Peer>,
     namespace: Option<Namespace>,
+    /// Whether the node has caught up with the leader since the request arrived.
+    is_current: bool,
 }
 
 /// The route of a request.
@@ -209,7 +211,7 @@ impl Incoming {
             (token, _) => token,
         };
         let (peer, token) = (sender(&head, token), Zeroizing::new(token.into()));
-        Self { head, target, body: Bytes::new(), token, peer, namespace: None }
+        Self { head, target, body: Bytes::new(), token, peer, namespace: None, is_current: false }
     }
 
     /// Replaces the header's token, which is often an expired one. The sender is the JWT if its
@@ -241,7 +243,7 @@ impl Incoming {
             return Ok(Kind::Use);
         }
         if operations.accepts(&self.peer).await {
-            operations.catch_up().await;
+            self.is_current = operations.catch_up().await;
         }
         match operations.directory().namespace(&self.peer, named).await {
             Ok(namespace) => self.namespace = Some(namespace),
@@ -416,7 +418,8 @@ impl Incoming {
             args,
             namespace: self.namespace.as_ref(),
             mount,
-            calls: ActionCalls::new(route.rpcs, CatchUp::AfterCalls),
+            calls: ActionCalls::new(route.rpcs, CatchUp::AfterCalls)
+                .with_current_state(self.is_current),
         };
         let has_path_rules = || mount.and(call.namespace).is_some_and(Namespace::has_path_rules);
         call.respond(mount_type)

@@ -25,16 +25,17 @@ impl Operations {
             || self.ports.control.wait_applied(index, deadline::after(limit)).await.is_ok()
     }
 
-    /// Waits until this node has applied all committed changes. If no leader is elected in time, it
-    /// gives up, and calls use the state that it has.
-    pub async fn catch_up(&self) {
+    /// Waits until this node has applied all committed changes, and tells whether it has. If no
+    /// leader is elected in time, it gives up, and calls use the state that it has.
+    pub async fn catch_up(&self) -> bool {
         let (control, deadline) = (&self.ports.control, deadline::after(CATCH_UP_MAX));
-        while control.freshness() == Freshness::Fresh
-            && deadline::now() < deadline
-            && control.catch_up(deadline).await.is_err()
-        {
+        while control.freshness() == Freshness::Fresh && deadline::now() < deadline {
+            if control.catch_up(deadline).await.is_ok() {
+                return true;
+            }
             tokio::time::sleep(CATCH_UP_PAUSE).await;
         }
+        false
     }
 
     /// Tells whether this node has heard from a leader within its freshness lease.

@@ -461,6 +461,30 @@ async fn a_node_without_a_leader_serves_keys_and_reports_nothing_as_missing() {
     }
 }
 
+/// These requests change nothing if the key is as they ask for. A node once decided that from its
+/// own state, although another node may have changed or deleted the key since.
+#[tokio::test]
+async fn a_node_without_a_leader_confirms_no_write() {
+    let node = Json::start().await;
+    let ann = Vault::owner(&node, "ann", MAIN).await;
+    let writes = [
+        ("transit/keys/k", json!({})),
+        ("transit/keys/k/config", json!({"deletion_allowed": false})),
+        ("transit/keys/k/config", json!({"auto_rotate_period": 0})),
+        ("transit/keys/k/config", json!({"min_decryption_version": 1})),
+    ];
+    for (path, body) in &writes {
+        ann.data("PUT", path, body.clone()).await;
+    }
+    node.control.lose_leader();
+    node.control.set_freshness(Freshness::Stale { age: Some(Duration::from_secs(20)) });
+    for (path, body) in writes {
+        let (status, response) = ann.send("PUT", path, body.clone()).await;
+        assert_eq!(status, 503, "{path} {body}: {response}");
+    }
+    ann.data("GET", "transit/keys/k", json!({})).await;
+}
+
 #[tokio::test]
 async fn jwt_is_checked_at_login_and_works_as_a_token() {
     let (node, signer) = (Json::start().await, Signer::new("one"));

@@ -12,7 +12,9 @@ use twinkeep_xks::messages::printable;
 use super::cursors::Cursors;
 use super::error::{Code, Error, Refusal, Reply};
 use super::params::Params;
-use crate::client::{ActionCalls, CatchUp, Kind, LocalClient, Retries, decode, rpc_named, rpc_of};
+use crate::client::{
+    ActionCalls, CatchUp, Kind, LocalClient, NOT_CURRENT, Retries, decode, rpc_named, rpc_of,
+};
 
 /// Most RPCs of one action. Counting a list takes one for each instance and for each 1,000
 /// entries.
@@ -112,9 +114,13 @@ impl<'a> Session<'a> {
 
     async fn on_current_state(&self, params: &Params<'_>) -> Reply {
         let attempt = || (self.action.run)(self, params);
-        self.client
-            .run_action(self.action.kind, attempt, |error| matches!(error.code.0, 403 | 404 | 409))
-            .await
+        let may_be_stale = |error: &Error| matches!(error.code.0, 403 | 404 | 409);
+        self.calls.run(&self.client, self.action.kind, attempt, may_be_stale).await
+    }
+
+    /// Fails unless a read can decide what the action writes.
+    pub(super) fn check_current(&self) -> Result<(), Error> {
+        if self.calls.is_current() { Ok(()) } else { Err(Code::UNAVAILABLE.with(NOT_CURRENT)) }
     }
 
     pub(super) fn fast<R: Rpc + Clone>(

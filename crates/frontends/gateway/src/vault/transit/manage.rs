@@ -67,8 +67,11 @@ pub(super) async fn create(call: &Call<'_>) -> Outcome {
     };
     let days = rotation_days(params)?.unwrap_or(0);
     let is_new = create_if_missing(&key, spec, transit, days).await?;
-    let reply = show_changed(&key).await;
-    Ok(if is_new { reply } else { reply.with_warning(format!("key {} already existed", key.name)) })
+    if is_new {
+        return Ok(show_changed(&key).await);
+    }
+    call.check_current()?;
+    Ok(show_changed(&key).await.with_warning(format!("key {} already existed", key.name)))
 }
 
 /// Creates the key that `encrypt` did not find. It is derived if the request has a context.
@@ -140,6 +143,13 @@ async fn create_if_missing(
     }
 }
 
+/// Describes a key in order to decide what to change.
+async fn describe_current(key: &Key<'_>) -> Result<v1::DescribeKeyResponse, Error> {
+    let described = rpc!(key, DescribeKeyRequest { key_id: key.id() })?;
+    key.call.check_current()?;
+    Ok(described)
+}
+
 /// Shows a key after a change. The change has succeeded even if the key cannot be read, and a
 /// client must not repeat it.
 async fn show_changed(key: &Key<'_>) -> Reply {
@@ -153,7 +163,7 @@ pub(super) async fn configure(call: &Call<'_>) -> Outcome {
     let mut min_decryption_version = params.number("min_decryption_version")?.map(|n| n.max(1));
     let mut min_encryption_version = params.number("min_encryption_version")?;
     // Clients send every setting. Only those that change need their permission and a write.
-    let now = rpc!(key, DescribeKeyRequest { key_id: key.id() })?.key.unwrap_or_default();
+    let now = describe_current(&key).await?.key.unwrap_or_default();
     // A restriction is always sent, because an earlier attempt may not have reached every node.
     min_decryption_version.take_if(|new| *new == 1 && now.min_decryption_version <= 1);
     min_encryption_version.take_if(|new| *new == 0 && now.min_encryption_version == 0);
@@ -200,7 +210,7 @@ pub(super) async fn trim(call: &Call<'_>) -> Outcome {
     let Some(wanted) = wanted.filter(|number| *number > 0) else {
         return Err(Error::invalid("min_available_version must be a version's number"));
     };
-    let described = rpc!(key, DescribeKeyRequest { key_id: key.id() })?;
+    let described = describe_current(&key).await?;
     let (present, now) = (min_available_version(&described), described.key.unwrap_or_default());
     // Only a transit key has these minimums.
     let limit = now.transit.map(|_| now.min_decryption_version.min(now.min_encryption_version));
@@ -239,7 +249,7 @@ pub(super) async fn trim(call: &Call<'_>) -> Outcome {
 /// Schedules the deletion and frees the name. Repeating it finishes an interrupted attempt.
 pub(super) async fn delete(call: &Call<'_>) -> Outcome {
     let key = Key::of(call, 0)?;
-    let now = rpc!(key, DescribeKeyRequest { key_id: key.id() })?.key.unwrap_or_default();
+    let now = describe_current(&key).await?.key.unwrap_or_default();
     call.client.plan(&[], &[("delete_alias", Some(key.alias.to_string()))]);
     // Also for a key that is pending deletion: the refusal waits until an earlier attempt is in
     // force.

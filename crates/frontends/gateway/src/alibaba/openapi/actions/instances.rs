@@ -153,6 +153,7 @@ struct BindVpc {
 pub(super) async fn bind_vpcs(session: &Session<'_>, params: &Params<'_>) -> Reply {
     params.required("BindVpcs")?;
     let entries: Vec<BindVpc> = params.json("BindVpcs", r#"[{"VpcId":"vpc-shop"}]"#)?;
+    session.check_current()?;
     let (instance, _) = load(session, params).await?;
     let network = rpc!(session, DescribeNetworkRequest {})?;
     for entry in &entries {

@@ -123,6 +123,9 @@ pub(super) async fn untag_many(session: &Session<'_>, params: &Params<'_>) -> Re
     if !params.flag("All")? && named.is_empty() {
         return Err(missing("TagKey or All"));
     }
+    if named.is_empty() {
+        session.check_current()?;
+    }
     let removed = if named.is_empty() { "all".to_owned() } else { format!("{named:?}") };
     session
         .client
