@@ -18,7 +18,7 @@ pub const HEADER_BYTES_MAX: usize = 64 << 10;
 pub const HEADER_TIMEOUT: Duration = Duration::from_secs(30);
 /// Longest wait for a request body.
 pub const BODY_TIMEOUT: Duration = Duration::from_secs(10);
-/// Longest wait for the log index in `x-twinkeep-min-state-index`: long enough for an election.
+/// Longest wait for a log index, as in `x-twinkeep-min-state-index`: long enough for an election.
 pub const STATE_WAIT_MAX: Duration = Duration::from_secs(4);
 /// Most bytes of a refused request's body that are read and discarded, so that the client gets the
 /// response.

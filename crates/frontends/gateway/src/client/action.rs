@@ -1,10 +1,10 @@
 //! The RPCs of one action: a request to the AWS, Alibaba or Vault API.
 //!
 //! Their clients send no `min_state_index`. So that they read their own writes through any node,
-//! the node catches up with the leader as the action's [`Kind`] and the front end's [`CatchUp`]
-//! say.
+//! the node catches up with the leader as the action's [`Kind`] says, and applies the action's
+//! writes as the front end's [`CatchUp`] says.
 
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -13,7 +13,8 @@ use twinkeep_api::{EncodedRpc, Rpc};
 use twinkeep_core::id::RequestId;
 use twinkeep_pipeline::Failure;
 
-use super::{LocalClient, Retries};
+use super::{LocalClient, Retries, state_index};
+use crate::limits::STATE_WAIT_MAX;
 
 /// Calls the RPC of a request, whose other fields have their defaults.
 macro_rules! rpc {
@@ -54,7 +55,7 @@ pub(crate) enum Kind {
     Write,
 }
 
-/// Decides when the node catches up with the leader during a write.
+/// Decides when an action waits until this node has applied its writes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum CatchUp {
     /// Before each RPC but the first.
@@ -74,11 +75,19 @@ pub(crate) struct ActionCalls {
     catch_up: CatchUp,
     request: Mutex<Option<RequestId>>,
     is_current: AtomicBool,
+    /// The log index of the action's last write.
+    written: AtomicU64,
 }
 
 impl ActionCalls {
     pub(crate) const fn new(rpcs: &'static [&'static str], catch_up: CatchUp) -> Self {
-        Self { rpcs, catch_up, request: Mutex::new(None), is_current: AtomicBool::new(false) }
+        Self {
+            rpcs,
+            catch_up,
+            request: Mutex::new(None),
+            is_current: AtomicBool::new(false),
+            written: AtomicU64::new(0),
+        }
     }
 
     /// Says whether the front end has caught up with the leader since the request arrived.
@@ -123,15 +132,26 @@ impl ActionCalls {
             self.rpcs,
             rpc.method.name
         );
-        if retries.is_write && retries.continues_action && self.catch_up == CatchUp::BetweenCalls {
-            client.operations().catch_up().await;
+        if self.catch_up == CatchUp::BetweenCalls {
+            self.await_writes(client).await;
         }
         let (id, response) = client.call_encoded_with_retries(rpc, request, retries).await?;
-        if retries.is_write && self.catch_up == CatchUp::AfterCalls {
-            client.operations().catch_up().await;
+        if retries.is_write {
+            self.written.fetch_max(state_index(&response), Ordering::Relaxed);
+            if self.catch_up == CatchUp::AfterCalls {
+                self.await_writes(client).await;
+            }
         }
         self.offer_request(rpc, id);
         Ok(Bytes::from_owner(response))
+    }
+
+    /// Waits until this node has applied the action's writes. That takes no message to the leader.
+    async fn await_writes(&self, client: &LocalClient<'_>) {
+        let written = self.written.load(Ordering::Relaxed);
+        if !client.operations().reach_state(written, STATE_WAIT_MAX).await {
+            self.is_current.store(false, Ordering::Relaxed);
+        }
     }
 
     /// Calls the only RPC of an action that uses a key, with retries and without encoding its

@@ -53,6 +53,11 @@ struct AnyResponse {
     state_index: u64,
 }
 
+/// Returns the log index that an encoded response reflects.
+fn state_index(response: &[u8]) -> u64 {
+    AnyResponse::decode(response).unwrap_or_default().state_index
+}
+
 /// The unary RPCs, by [`Method::index`].
 static RPCS: LazyLock<Vec<Option<EncodedRpc>>> = LazyLock::new(|| {
     let mut rpcs = vec![None; method::ALL.len()];
@@ -217,8 +222,8 @@ impl<'a> LocalClient<'a> {
         let (operations, report) = (self.operations, self.report.clone());
         let outcome = rpc.call(operations, self.into_context(), request)?.await;
         if let Some(report) = report {
-            let index = |bytes: &[u8]| AnyResponse::decode(bytes).unwrap_or_default().state_index;
-            report.add(rpc.method.is_write, outcome.as_ref().map(|(_, response)| index(response)));
+            let index = outcome.as_ref().map(|(_, response)| state_index(response));
+            report.add(rpc.method.is_write, index);
         }
         Ok(outcome)
     }
