@@ -135,7 +135,8 @@ impl ActionCalls {
         if self.catch_up == CatchUp::BetweenCalls {
             self.await_writes(client).await;
         }
-        let (id, response) = client.call_encoded_with_retries(rpc, request, retries).await?;
+        let (id, response) =
+            client.call_encoded_with_retries(rpc, request, retries, self.is_current()).await?;
         if retries.is_write {
             self.written.fetch_max(state_index(&response), Ordering::Relaxed);
             if self.catch_up == CatchUp::AfterCalls {

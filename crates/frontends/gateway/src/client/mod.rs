@@ -111,6 +111,7 @@ pub(crate) struct LocalClient<'a> {
     encrypt_mode: EncryptMode,
     ignores_unused_context: bool,
     omits_key_versions: bool,
+    has_caught_up: bool,
     report: Option<Report>,
     request_audit: Option<Arc<RequestAudit>>,
     plan: OnceLock<Arc<Plan>>,
@@ -127,6 +128,7 @@ impl<'a> LocalClient<'a> {
             encrypt_mode: EncryptMode::Plain,
             ignores_unused_context: false,
             omits_key_versions: false,
+            has_caught_up: false,
             report: None,
             request_audit: None,
             plan: OnceLock::new(),
@@ -261,6 +263,7 @@ impl<'a> LocalClient<'a> {
             .with_encrypt_mode(self.encrypt_mode)
             .with_unused_context(self.ignores_unused_context)
             .with_key_versions_omitted(self.omits_key_versions)
+            .with_caught_up(self.has_caught_up)
             .with_request_audit(self.request_audit)
             .with_plan(self.plan.into_inner())
     }

@@ -1,5 +1,6 @@
 //! Retries an RPC during a leader election, for SDKs that do not retry by default, as Alibaba's.
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use twinkeep_api::EncodedRpc;
@@ -44,17 +45,22 @@ fn add_token(rpc: &EncodedRpc, request: &mut Vec<u8>, given: Option<[u8; 16]>) -
 }
 
 impl LocalClient<'_> {
-    /// As [`Self::call_encoded`], with retries.
+    /// As [`Self::call_encoded`], with retries. `is_current` is [`super::ActionCalls::is_current`].
     pub(super) async fn call_encoded_with_retries(
         &self,
         rpc: &EncodedRpc,
         mut request: Vec<u8>,
         Retries { is_write, continues_action, token }: Retries,
+        is_current: bool,
     ) -> Outcome<Encoded> {
         let is_repeatable = !is_write || add_token(rpc, &mut request, token);
         let request = wiped(request);
+        let is_current = AtomicBool::new(is_current);
         let attempt = || async {
-            let outcome = self.clone().call_encoded(rpc, request.clone()).await;
+            // A retry must catch up, because an earlier attempt may have been committed.
+            let has_caught_up = is_current.swap(false, Ordering::Relaxed);
+            let client = Self { has_caught_up, ..self.clone() };
+            let outcome = client.call_encoded(rpc, request.clone()).await;
             outcome.expect("this process encoded the request")
         };
         self.retry(rpc.method, is_repeatable, continues_action, attempt).await

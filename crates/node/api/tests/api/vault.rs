@@ -2,6 +2,7 @@
 //! with real clients.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -459,6 +460,26 @@ async fn a_node_without_a_leader_serves_keys_and_reports_nothing_as_missing() {
     ] {
         assert_eq!(ann.status(method, path).await, 503, "{path}");
     }
+}
+
+#[tokio::test]
+async fn a_write_catches_up_once_and_sees_other_nodes_writes() {
+    let node = Json::start().await;
+    let ann = Vault::owner(&node, "ann", MAIN).await;
+    node.template("ann", "main", "secret-admin", &[]).await;
+    let value = json!({"data": {"a": 1}});
+    // The first secret also creates the default key.
+    ann.data("PUT", "secret/data/first", value.clone()).await;
+    let catch_ups = || node.control.catch_ups.load(Ordering::Relaxed);
+    for (path, body) in
+        [("secret/data/a", &value), ("secret/data/a", &value), ("transit/keys/k", &json!({}))]
+    {
+        let before = catch_ups();
+        ann.data("PUT", path, body.clone()).await;
+        assert_eq!(catch_ups() - before, 1, "{path}");
+    }
+    node.control.lag_behind(ann.data("PUT", "secret/data/b", value.clone())).await;
+    assert_eq!(ann.data("PUT", "secret/data/b", value).await["version"], 2);
 }
 
 /// These requests change nothing if the key is as they ask for. A node once decided that from its

@@ -71,6 +71,8 @@ pub struct PendingRecord {
     pub ignores_unused_context: bool,
     /// Whether DescribeKey leaves out the key's versions.
     pub omits_key_versions: bool,
+    /// See [`RequestContext::with_caught_up`].
+    pub(super) has_caught_up: bool,
     pub(super) request_audit: Option<Arc<RequestAudit>>,
     /// The other changes of the front end's action.
     pub(super) plan: Option<Arc<Plan>>,
@@ -153,6 +155,7 @@ impl PendingRecord {
             may_shed,
             ignores_unused_context,
             omits_key_versions,
+            has_caught_up,
             request_audit,
             plan,
         } = context;
@@ -169,6 +172,7 @@ impl PendingRecord {
             encrypt_mode,
             ignores_unused_context,
             omits_key_versions,
+            has_caught_up,
             request_audit,
             plan,
             shedding: Shedding::new(method, may_shed),
@@ -200,6 +204,7 @@ impl PendingRecord {
             encrypt_mode: self.encrypt_mode,
             ignores_unused_context: self.ignores_unused_context,
             omits_key_versions: self.omits_key_versions,
+            has_caught_up: self.has_caught_up,
             request_audit: None,
             plan: None,
             shedding: self.shedding,

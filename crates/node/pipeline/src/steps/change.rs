@@ -184,15 +184,17 @@ impl Changes {
         }
     }
 
-    /// Catches up with the leader, and returns the result of an earlier request with the same
-    /// token. After `None`, a command can be built from this node's state without stale state
-    /// refusing it.
+    /// Catches up with the leader unless the front end has, and returns the result of an earlier
+    /// request with the same token. After `None`, a command can be built from this node's state
+    /// without stale state refusing it.
     pub async fn replay(
         &self,
         call: &AdmittedCall,
         token: Option<&Token>,
     ) -> Result<Option<(Applied, Reached)>, CallError> {
-        self.control.catch_up(call.deadline()).await?;
+        if !call.audit_record().has_caught_up {
+            self.control.catch_up(call.deadline()).await?;
+        }
         let Some(earlier) = self.earlier(call, token).await? else { return Ok(None) };
         let (Done::Applied(_, reached) | Done::Refused(_, reached)) = earlier;
         self.caught_up(call, reached).await?;

@@ -62,6 +62,7 @@ pub struct RequestContext {
     pub(super) may_shed: bool,
     pub(super) ignores_unused_context: bool,
     pub(super) omits_key_versions: bool,
+    pub(super) has_caught_up: bool,
     pub(super) request_audit: Option<Arc<RequestAudit>>,
     pub(super) plan: Option<Arc<Plan>>,
 }
@@ -86,6 +87,7 @@ impl RequestContext {
             may_shed: false,
             ignores_unused_context: false,
             omits_key_versions: false,
+            has_caught_up: false,
             request_audit: None,
             plan: None,
         }
@@ -113,6 +115,13 @@ impl RequestContext {
     #[must_use]
     pub fn with_key_versions_omitted(self, omits_key_versions: bool) -> Self {
         Self { omits_key_versions, ..self }
+    }
+
+    /// Says whether this node has caught up with the leader since the front end's request arrived,
+    /// and has applied that request's earlier writes. A write then need not catch up again.
+    #[must_use]
+    pub fn with_caught_up(self, has_caught_up: bool) -> Self {
+        Self { has_caught_up, ..self }
     }
 
     /// Names the request that the call is part of.

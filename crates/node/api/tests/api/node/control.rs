@@ -81,6 +81,8 @@ pub(crate) struct MemoryControl {
     pub(crate) lease_reads: AtomicU64,
     /// The state that the next catch-up brings.
     ahead: Mutex<Option<Memory>>,
+    /// How often the leader was asked for its index.
+    pub(crate) catch_ups: AtomicU64,
     /// How many changes were proposed.
     pub(crate) proposals: AtomicU64,
     /// How many revocation barriers were run.
@@ -119,6 +121,7 @@ impl MemoryControl {
             before_scan: Mutex::default(),
             lease_reads: AtomicU64::new(0),
             ahead: Mutex::default(),
+            catch_ups: AtomicU64::new(0),
             proposals: AtomicU64::new(0),
             barriers: AtomicU64::new(0),
             is_slow: AtomicBool::new(false),
@@ -473,6 +476,7 @@ impl ControlPlane for MemoryControl {
     }
 
     async fn catch_up(&self, _: Instant) -> Result<(), ControlError> {
+        self.catch_ups.fetch_add(1, Ordering::Relaxed);
         let ahead = self.ahead.lock().take();
         if let Some(ahead) = ahead {
             self.write(|state| *state = ahead);
