@@ -20,8 +20,9 @@ use twinkeep_pipeline::state::records::Cached;
 use twinkeep_pipeline::{AdmittedCall, Authorized, Handle, operation as op, recheck};
 use twinkeep_proto::v1;
 
+use super::folders::Folder;
 use super::rotate::shown_rotation;
-use super::{Named, Secrets, custom_metadata, folders, shown};
+use super::{Named, Secrets, custom_metadata, shown};
 use crate::handlers::sorted::{SortedList, Sorting};
 
 /// How long a read waits to learn whether a missing secret is new.
@@ -216,13 +217,16 @@ impl Handle<op::ListSecrets> for Secrets {
             };
             (secret.name, row)
         };
+        let folder = Folder::new(prefix);
         let chunk = |after: Option<SecretName>, limit: usize| -> Result<Vec<_>, CallError> {
             let view = self.changes.control().view();
+            let read = |after: Option<&SecretName>, limit: usize| {
+                Secret::page(&*view, instance, prefix, after, limit)
+            };
             if request.one_per_folder {
-                return Ok(folders::chunk(&*view, instance, prefix, after, limit, row)?);
+                return Ok(folder.chunk(after, limit, read, row)?);
             }
-            let secrets = Secret::page(&*view, instance, prefix, after.as_ref(), limit)?;
-            Ok(secrets.into_iter().map(row).collect())
+            Ok(read(after.as_ref(), limit)?.into_iter().map(row).collect())
         };
         let (page, sorted) = match Sorting::of(request.order, request.include_total)? {
             Some(sorting) => {
