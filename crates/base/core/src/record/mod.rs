@@ -150,7 +150,11 @@ pub fn to_bytes<T: minicbor::Encode<()>>(value: &T) -> Vec<u8> {
     minicbor::to_vec(value).expect("a Vec takes every byte that is written to it")
 }
 
-fn decode<T: for<'b> minicbor::Decode<'b, ()>>(table: Table, bytes: &[u8]) -> Result<T, Fault> {
+/// Decodes the value of a row.
+pub(crate) fn decode<T: for<'b> minicbor::Decode<'b, ()>>(
+    table: Table,
+    bytes: &[u8],
+) -> Result<T, Fault> {
     minicbor::decode(bytes).map_err(|e| {
         Fault::caused(format!("a row of table `{}` cannot be decoded", table.name()), e)
     })

@@ -6,6 +6,7 @@ mod index;
 mod journal;
 mod key_version;
 mod metadata;
+mod outline;
 mod rotation;
 mod rotation_change;
 mod version;
@@ -203,13 +204,19 @@ impl Secret {
         after: Option<&SecretName>,
         limit: usize,
     ) -> Result<Vec<Self>, Fault> {
+        let (prefix, from) = Self::page_start(instance, name_prefix, after);
+        Self::list(state, &prefix, &from, limit)
+    }
+
+    /// Returns the prefix of a page's rows, and the first row that it can have.
+    fn page_start(
+        instance: InstanceId,
+        name_prefix: &str,
+        after: Option<&SecretName>,
+    ) -> (Vec<u8>, Vec<u8>) {
         let from = after.map(|name| [Self::row(&(instance, name.clone())), vec![0]].concat());
-        Self::list(
-            state,
-            &[Self::prefix(instance).as_slice(), name_prefix.as_bytes()].concat(),
-            &from.unwrap_or_default(),
-            limit,
-        )
+        let prefix = [Self::prefix(instance).as_slice(), name_prefix.as_bytes()].concat();
+        (prefix, from.unwrap_or_default())
     }
 
     /// Returns a version.

@@ -112,6 +112,7 @@ pub(crate) struct LocalClient<'a> {
     ignores_unused_context: bool,
     omits_key_versions: bool,
     has_caught_up: bool,
+    lists_names_only: bool,
     report: Option<Report>,
     request_audit: Option<Arc<RequestAudit>>,
     plan: OnceLock<Arc<Plan>>,
@@ -129,6 +130,7 @@ impl<'a> LocalClient<'a> {
             ignores_unused_context: false,
             omits_key_versions: false,
             has_caught_up: false,
+            lists_names_only: false,
             report: None,
             request_audit: None,
             plan: OnceLock::new(),
@@ -158,6 +160,11 @@ impl<'a> LocalClient<'a> {
     /// Says whether DescribeKey leaves out the key's versions, of which there can be thousands.
     pub(crate) fn with_key_versions_omitted(self, omits_key_versions: bool) -> Self {
         Self { omits_key_versions, ..self }
+    }
+
+    /// Has ListAliases and ListSecrets return only names, and a secret's deletion time.
+    pub(crate) fn with_names_only(self) -> Self {
+        Self { lists_names_only: true, ..self }
     }
 
     /// Refuses an RSA transit key for a data key, as for any other asymmetric key.
@@ -264,6 +271,7 @@ impl<'a> LocalClient<'a> {
             .with_unused_context(self.ignores_unused_context)
             .with_key_versions_omitted(self.omits_key_versions)
             .with_caught_up(self.has_caught_up)
+            .with_names_only(self.lists_names_only)
             .with_request_audit(self.request_audit)
             .with_plan(self.plan.into_inner())
     }

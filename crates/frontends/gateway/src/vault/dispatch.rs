@@ -392,6 +392,7 @@ impl Incoming {
             .with_report(&self.head.extensions)
             .with_trace(self.head.headers.get(TRACE).and_then(|value| value.to_str().ok()))
             .with_unused_context()
+            .with_names_only()
             .with_details([("vault-path", pattern.to_owned())])
     }
 

@@ -264,6 +264,23 @@ async fn a_path_that_cannot_name_a_secret_is_missing_for_reads_and_refused_for_c
 }
 
 #[tokio::test]
+async fn a_list_omits_a_secret_whose_own_policy_denies_it() {
+    let node = Json::start().await;
+    let ann = Vault::owner(&node, "ann", MAIN).await;
+    node.template("ann", "main", "secret-admin", &[]).await;
+    for name in ["a", "a", "b", "b", "c"] {
+        ann.data("PUT", &format!("secret/data/{name}"), json!({"data": {}})).await;
+    }
+    ann.data("PUT", "secret/metadata/c", json!({"custom_metadata": {"team": "pay"}})).await;
+    let deny = json!([{"Effect": "Deny", "Principal": "ann", "Action": "ListSecrets"}]);
+    node.policy(json!({"secretName": "b", "instanceId": "main"}), deny).await;
+    for method in ["LIST", "SCAN"] {
+        let listed = ann.data(method, "secret/metadata", json!({})).await;
+        assert_eq!(listed["keys"], json!(["a", "c"]), "{method}");
+    }
+}
+
+#[tokio::test]
 async fn lists_are_paged_as_in_openbao() {
     let node = Json::start().await;
     let ann = Vault::owner(&node, "ann", MAIN).await;

@@ -73,6 +73,8 @@ pub struct PendingRecord {
     pub omits_key_versions: bool,
     /// See [`RequestContext::with_caught_up`].
     pub(super) has_caught_up: bool,
+    /// See [`RequestContext::with_names_only`].
+    pub lists_names_only: bool,
     pub(super) request_audit: Option<Arc<RequestAudit>>,
     /// The other changes of the front end's action.
     pub(super) plan: Option<Arc<Plan>>,
@@ -156,6 +158,7 @@ impl PendingRecord {
             ignores_unused_context,
             omits_key_versions,
             has_caught_up,
+            lists_names_only,
             request_audit,
             plan,
         } = context;
@@ -173,6 +176,7 @@ impl PendingRecord {
             ignores_unused_context,
             omits_key_versions,
             has_caught_up,
+            lists_names_only,
             request_audit,
             plan,
             shedding: Shedding::new(method, may_shed),
@@ -205,6 +209,7 @@ impl PendingRecord {
             ignores_unused_context: self.ignores_unused_context,
             omits_key_versions: self.omits_key_versions,
             has_caught_up: self.has_caught_up,
+            lists_names_only: self.lists_names_only,
             request_audit: None,
             plan: None,
             shedding: self.shedding,

@@ -63,6 +63,7 @@ pub struct RequestContext {
     pub(super) ignores_unused_context: bool,
     pub(super) omits_key_versions: bool,
     pub(super) has_caught_up: bool,
+    pub(super) lists_names_only: bool,
     pub(super) request_audit: Option<Arc<RequestAudit>>,
     pub(super) plan: Option<Arc<Plan>>,
 }
@@ -88,6 +89,7 @@ impl RequestContext {
             ignores_unused_context: false,
             omits_key_versions: false,
             has_caught_up: false,
+            lists_names_only: false,
             request_audit: None,
             plan: None,
         }
@@ -122,6 +124,13 @@ impl RequestContext {
     #[must_use]
     pub fn with_caught_up(self, has_caught_up: bool) -> Self {
         Self { has_caught_up, ..self }
+    }
+
+    /// Says whether ListAliases and ListSecrets may leave out all but the entries' names and a
+    /// secret's deletion time, because the front end shows nothing else.
+    #[must_use]
+    pub fn with_names_only(self, lists_names_only: bool) -> Self {
+        Self { lists_names_only, ..self }
     }
 
     /// Names the request that the call is part of.

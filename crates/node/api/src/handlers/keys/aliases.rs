@@ -174,6 +174,12 @@ impl Handle<op::ForgetAlias> for Keys {
     }
 }
 
+/// As [`convert::alias`], for a front end that shows only names.
+fn shown_name(key: &KeyRecord, name: &AliasName) -> Option<v1::Alias> {
+    let has_it = key.lifecycle.aliases.contains_key(name);
+    has_it.then(|| v1::Alias { alias: name.to_string(), ..Default::default() })
+}
+
 impl Handle<op::ListAliases> for Keys {
     async fn handle(
         &self,
@@ -216,7 +222,10 @@ impl Handle<op::ListAliases> for Keys {
             let mut rows = Vec::with_capacity(entries.len());
             for InstanceAlias { name, key, .. } in entries {
                 let key = call.records().key(key)?.filter(|key| call.allows(Subject::Key(key)));
-                let alias = key.and_then(|key| convert::alias(&key, &name));
+                let alias = key.and_then(|key| match call.audit_record().lists_names_only {
+                    true => shown_name(&key, &name),
+                    false => convert::alias(&key, &name),
+                });
                 rows.push((name, alias.map_or(Row::Hidden, Row::Shown)));
             }
             Ok(rows)

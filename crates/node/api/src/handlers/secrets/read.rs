@@ -66,6 +66,15 @@ fn may_list_prefix(call: &AdmittedCall, instance: InstanceId, prefix: &str) -> b
     name.ok().is_none_or(|name| call.allows(Subject::NewSecret(instance, &name, &Tags::new())))
 }
 
+/// Returns an entry of a list for a front end that shows only names.
+fn shown_name(secret: &Secret) -> v1::Secret {
+    v1::Secret {
+        name: secret.name.as_str().to_owned(),
+        deletion_unix_ms: secret.deletion_ms.unwrap_or(0),
+        ..Default::default()
+    }
+}
+
 impl Handle<op::GetSecretValue> for Secrets {
     async fn handle(
         &self,
@@ -209,9 +218,12 @@ impl Handle<op::ListSecrets> for Secrets {
             }) && key.is_none_or(|key| secret.keys().contains(&key))
                 && !(request.one_per_folder && secret.deletion_ms.is_some())
         };
+        // The filter by key reads the versions.
+        let is_brief = call.audit_record().lists_names_only && key.is_none();
+        let show: fn(&Secret) -> v1::Secret = if is_brief { shown_name } else { shown };
         let row = |secret: Secret| {
             let row = match call.allows(Subject::Secret(&secret)) {
-                true if is_wanted(&secret) => Row::Shown(shown(&secret)),
+                true if is_wanted(&secret) => Row::Shown(show(&secret)),
                 true => Row::Excluded,
                 false => Row::Hidden,
             };
@@ -220,8 +232,9 @@ impl Handle<op::ListSecrets> for Secrets {
         let folder = Folder::new(prefix);
         let chunk = |after: Option<SecretName>, limit: usize| -> Result<Vec<_>, CallError> {
             let view = self.changes.control().view();
-            let read = |after: Option<&SecretName>, limit: usize| {
-                Secret::page(&*view, instance, prefix, after, limit)
+            let read = |after: Option<&SecretName>, limit: usize| match is_brief {
+                true => Secret::page_of_outlines(&*view, instance, prefix, after, limit),
+                false => Secret::page(&*view, instance, prefix, after, limit),
             };
             if request.one_per_folder {
                 return Ok(folder.chunk(after, limit, read, row)?);
