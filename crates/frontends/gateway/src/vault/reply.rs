@@ -6,7 +6,7 @@ use axum::response::{IntoResponse as _, Response};
 use base64::Engine as _;
 use http::StatusCode;
 use serde::Serialize;
-use serde_json::{Value, json};
+use serde_json::Value;
 use twinkeep_core::clock::Utc;
 use twinkeep_core::id::RequestId;
 use zeroize::Zeroizing;
@@ -66,7 +66,7 @@ impl Reply {
         keys.sort_unstable();
         keys.truncate(limit);
         (!keys.is_empty())
-            .then(|| Self::data(&json!({ "keys": keys })))
+            .then(|| Self::object(|data| data.member("keys", &keys)))
             .ok_or_else(Error::not_found)
     }
 

@@ -1,6 +1,6 @@
 //! `metadata/`: lists secrets, and reads, changes and deletes one with all its versions.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
 use twinkeep_core::secret::SecretName;
@@ -24,7 +24,7 @@ pub(super) async fn list(call: &Call<'_>) -> Outcome {
     let start = format!("{prefix}{after}");
     let is_name = start.parse::<SecretName>().is_ok_and(|name| name.as_str() == start);
     let mut page_token = if is_name && !after.is_empty() { start } else { String::new() };
-    let mut keys = BTreeSet::new();
+    let mut keys = Vec::new();
     let mut page_size = limit.saturating_add(1).min(PAGE_SIZE_MAX);
     loop {
         let (instance_id, name_prefix) = (call.instance_id(), prefix.clone());
@@ -41,6 +41,8 @@ pub(super) async fn list(call: &Call<'_>) -> Outcome {
         let secrets = page.secrets.iter().filter(|secret| secret.deletion_unix_ms == 0);
         let entries = secrets.filter_map(|secret| entry(&prefix, &secret.name, is_scan));
         keys.extend(entries.filter(|entry| *entry > &*after).map(str::to_owned));
+        // Names are sorted, so those of one subfolder are adjacent.
+        keys.dedup();
         (page_token, page_size) = (page.next_page_token, PAGE_SIZE_MAX);
         if page_token.is_empty() || keys.len() >= limit {
             return Reply::keys(call.params, keys);
