@@ -6,8 +6,8 @@ mod handlers;
 pub mod maintenance;
 
 pub use handlers::{
-    ClientKeyError, Crypto, Directory, EncodedRpc, EncodedStreamRpc, Home, ListKind, Namespace,
-    NamespaceError, Operations, PolicyDraft, Rpc, XksStatus,
+    ClientKeyError, Crypto, Directory, EncodedRpc, EncodedStreamRpc, GroupedRpc, Home, ListKind,
+    Namespace, NamespaceError, Operations, PolicyDraft, Rpc, XksStatus,
 };
 
 #[cfg(test)]

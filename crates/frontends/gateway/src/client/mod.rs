@@ -10,6 +10,7 @@
 //! |---------------------------------------|--------------------------------------------------------|
 //! | [`LocalClient::call`]                 | crypto RPCs; compiles the pipeline for each of them    |
 //! | [`ActionCalls::fast`]                 | the same with retries, for another product's action    |
+//! | [`LocalClient::call_each`]            | several calls of one crypto RPC, which share work      |
 //! | [`LocalClient::call_encoded`]         | any unary RPC, as protobuf bytes                       |
 //! | [`ActionCalls::call`]                 | the same with retries, for another product's action    |
 //! | [`LocalClient::retry_after_catch_up`] | read-your-writes without `min_state_index`             |
@@ -26,7 +27,7 @@ use futures::FutureExt as _;
 use http::Extensions;
 use http::request::Parts;
 use prost::{DecodeError, Message as _};
-use twinkeep_api::{EncodedRpc, Operations, Rpc};
+use twinkeep_api::{EncodedRpc, GroupedRpc, Operations, Rpc};
 use twinkeep_core::id::RequestId;
 use twinkeep_pipeline::limits::DEADLINE_DEFAULT;
 use twinkeep_pipeline::{
@@ -220,6 +221,22 @@ impl<'a> LocalClient<'a> {
                 );
             }
         })
+    }
+
+    /// As [`Self::call`] for each request, in their order.
+    pub(crate) async fn call_each<R: GroupedRpc>(
+        self,
+        requests: Vec<R>,
+    ) -> Vec<Outcome<R::Response>> {
+        let (operations, report) = (self.operations, self.report.clone());
+        let outcomes = R::run_each(requests, operations, self.into_context()).await;
+        if let Some(report) = report {
+            for outcome in &outcomes {
+                let index = outcome.as_ref().map(|(_, response)| R::state_index(response));
+                report.add(R::METHOD.is_write, index);
+            }
+        }
+        outcomes
     }
 
     /// Calls an RPC with an encoded request. Fails without a call if the request cannot be decoded.

@@ -6,7 +6,7 @@ use axum::response::Response;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use http::{Extensions, StatusCode};
-use twinkeep_api::{EncodedRpc, Namespace, Rpc};
+use twinkeep_api::{EncodedRpc, GroupedRpc, Namespace, Rpc};
 use twinkeep_core::mount::MountPath;
 use twinkeep_pipeline::limits::DEADLINE_MAX;
 use twinkeep_proto::v1::{ErrorReason, method};
@@ -108,6 +108,20 @@ impl<'a> Call<'a> {
         self.calls
             .set_request(outcome.as_ref().map_or_else(|failure| failure.request, |(id, _)| *id));
         Ok(outcome?.1)
+    }
+
+    /// As [`Self::fast`] for each request, in their order.
+    pub(super) async fn each<R: GroupedRpc>(
+        &self,
+        requests: Vec<R>,
+    ) -> Vec<Result<R::Response, Error>> {
+        let outcomes = self.client.clone().call_each(requests).await;
+        if let Some(last) = outcomes.last() {
+            self.calls
+                .set_request(last.as_ref().map_or_else(|failure| failure.request, |(id, _)| *id));
+        }
+        let responses = outcomes.into_iter().map(|outcome| outcome.map(|(_, response)| response));
+        responses.map(|response| response.map_err(Error::from)).collect()
     }
 
     /// Calls a management RPC, with retries during an election.

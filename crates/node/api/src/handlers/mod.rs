@@ -30,7 +30,7 @@ mod secrets;
 mod sorted;
 
 pub use self::crypto::Crypto;
-pub use self::operations::{Directory, EncodedRpc, EncodedStreamRpc, Operations, Rpc};
+pub use self::operations::{Directory, EncodedRpc, EncodedStreamRpc, GroupedRpc, Operations, Rpc};
 pub use access_points::ClientKeyError;
 pub use accounts::{Home, PolicyDraft};
 pub use external::XksStatus;

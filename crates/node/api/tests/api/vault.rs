@@ -564,6 +564,52 @@ async fn jwt_is_checked_at_login_and_works_as_a_token() {
 }
 
 #[tokio::test]
+async fn each_item_of_a_batch_has_its_own_result_and_record() {
+    let node = Json::start().await;
+    let ann = Vault::owner(&node, "ann", MAIN).await;
+    ann.data("PUT", "transit/encrypt/k", plaintext()).await;
+    let mut items: Vec<_> = (0..40).map(|at| json!({"plaintext": "YWJj".repeat(at + 1)})).collect();
+    // Refused before its call.
+    items[5]["plaintext"] = json!("?");
+    let results = async |path: &str, items: &Value| {
+        let request = request("PUT", path).header("traceparent", "trace");
+        let (_, response) = ann.finish(request, json!({"batch_input": items})).await;
+        response["data"]["batch_results"].clone()
+    };
+
+    let before = node.recorded().len();
+    let mut sealed = results("transit/encrypt/k", &json!(items)).await;
+    let mut records = node.recorded().split_off(before);
+    records.retain(|call| call.outcome.as_str() == "OK");
+    let mut sizes: Vec<_> = records.iter().map(|call| call.input_bytes as usize).collect();
+    sizes.sort_unstable();
+    assert_eq!(sizes, (0..40).filter(|at| *at != 5).map(|at| 3 * (at + 1)).collect::<Vec<_>>());
+    for (at, call) in records.iter().enumerate() {
+        assert!(records[..at].iter().all(|earlier| earlier.request != call.request));
+        assert_eq!(call.client_trace.as_ref().unwrap().as_str(), "trace");
+        assert_eq!(format!("{:?}", call.resources), format!("{:?}", records[0].resources));
+    }
+
+    // Refused by its call, in the middle of a group.
+    sealed[20]["associated_data"] = json!("eA==");
+    let opened = results("transit/decrypt/k", &sealed).await;
+    for (at, item) in items.iter().enumerate() {
+        assert_eq!(sealed[at]["error"].is_null(), at != 5, "{}", sealed[at]);
+        let is_valid = ![5, 20].contains(&at);
+        assert_eq!(opened[at]["plaintext"] == item["plaintext"], is_valid, "{}", opened[at]);
+    }
+
+    let macs = results("transit/hmac/k", &json!(vec![json!({"input": "aGk="}); 4])).await;
+    let claims = ["aGk=", "aGk=", "aG8=", "aGk="]
+        .map(|input| json!({"input": input, "hmac": macs[3]["hmac"]}));
+    let verdicts = results("transit/verify/k", &json!(claims)).await;
+    assert_eq!(
+        [0_usize, 1, 2, 3].map(|at| verdicts[at]["valid"] == true),
+        [true, true, false, true]
+    );
+}
+
+#[tokio::test]
 async fn what_cannot_be_honoured_is_refused() {
     let node = Json::start().await;
     let ann = Vault::owner(&node, "ann", MAIN).await;

@@ -50,7 +50,7 @@ pub enum EncryptMode {
 }
 
 /// A call's sender, front end and deadline. The pipeline assigns the request id.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub struct RequestContext {
     pub(super) peer: Arc<Peer>,
     pub(super) front_end: FrontEnd,

@@ -5,7 +5,7 @@ use std::sync::atomic::AtomicBool;
 
 use futures::stream::BoxStream;
 use futures::{StreamExt as _, stream};
-use twinkeep_audit::Log;
+use twinkeep_audit::{Log, Text};
 use twinkeep_core::clock::Clock;
 use twinkeep_core::id::{ClusterId, RequestId};
 use twinkeep_net::budget::Ledger;
@@ -113,6 +113,54 @@ impl Gate {
         let result = self.complete::<O, H>(handler, &message, started).await;
         trace::end(result.as_ref().err());
         (id, result)
+    }
+
+    /// Runs cryptographic calls of one sender, in groups where they can share their work. Unlike
+    /// the items of a batch, each has its own request id, and the limits of a single call.
+    pub async fn call_each<O, H>(
+        &self,
+        handler: &H,
+        context: RequestContext,
+        messages: Vec<O::Request>,
+    ) -> Vec<Result<(RequestId, O::Response), Failure>>
+    where
+        O: Operation + Declared,
+        H: Handle<O>,
+    {
+        let messages: Vec<_> = messages.into_iter().map(Wiped).collect();
+        let client_trace = context.trace.as_ref().map_or("", Text::as_str);
+        let mut at = 0_usize;
+        let groups = std::iter::from_fn(|| {
+            let (first, later) = messages[at..].split_first()?;
+            let message = &first.0;
+            let candidate = |at: usize| {
+                later.get(at).map(|next| Follower { request: &next.0, trace: client_trace })
+            };
+            let mut followers = Followers::<O>::new(self, &candidate);
+            let record = self.new_audit_record(O::SPEC.method, O::SPEC.audit, context.clone());
+            let id = record.request;
+            let started = self.start::<O, H>(O::SPEC, handler, record, message, &mut followers);
+            let others = followers.responses;
+            at += 1 + others.len();
+            Some(
+                async move { (id, self.complete::<O, H>(handler, message, started).await, others) },
+            )
+        });
+        let mut outcomes = Vec::with_capacity(messages.len());
+        for (id, first, others) in batch::run_all(groups).await {
+            trace::end(first.as_ref().err());
+            match first {
+                Ok(response) => {
+                    outcomes.push(Ok((id, response)));
+                    outcomes.extend(others.into_iter().map(Ok));
+                }
+                Err(error) => {
+                    let ids = std::iter::once(id).chain(others.into_iter().map(|(id, _)| id));
+                    outcomes.extend(ids.map(|id| Err(self.failure(&error, id, O::SPEC.method))));
+                }
+            }
+        }
+        outcomes
     }
 
     /// The general path: runs the remaining steps of a call, each of which may wait.

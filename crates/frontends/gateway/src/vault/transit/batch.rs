@@ -5,9 +5,11 @@ use std::time::Instant;
 use futures::future::{OptionFuture, join_all};
 use http::StatusCode;
 use serde_json::Value;
+use twinkeep_api::GroupedRpc;
 use twinkeep_pipeline::limits::{BATCH_PARALLEL, BUSY_RETRY};
 use twinkeep_proto::v1::ErrorReason;
 
+use super::key::Key;
 use crate::limits::{VAULT_BATCH_ITEMS_MAX, VAULT_BATCH_WAIT_MAX};
 use crate::vault::call::Call;
 use crate::vault::error::Error;
@@ -68,15 +70,82 @@ pub(super) fn items(params: Params<'_>) -> Result<Option<Vec<Params<'_>>>, Error
     })
 }
 
+/// Runs an operation on each item by itself.
 pub(super) async fn run<'a, T: Output, F: Future<Output = Result<T, Error>>>(
     call: &Call<'a>,
     style: Style,
     operation: impl Fn(Params<'a>) -> F,
 ) -> Outcome {
     let Some(items) = items(call.params)? else {
-        let output = operation(call.params).await?;
-        return Ok(Reply::object(|data| output.write(data)));
+        return Ok(single(&operation(call.params).await?));
     };
+    let together = |chunk: Vec<Params<'a>>| {
+        let calls: Vec<F> = chunk.into_iter().map(&operation).collect();
+        join_all(calls)
+    };
+    Box::pin(run_batch(call, style, items, &operation, together)).await
+}
+
+/// Runs an operation that is one call for each item, so that the calls can form groups. `request`
+/// gets the key's id and the item.
+pub(super) async fn run_grouped<'a, R: GroupedRpc, T: Output>(
+    key: &Key<'a>,
+    style: Style,
+    request: impl Fn(String, Params<'_>) -> Result<R, Error>,
+    output: fn(R::Response) -> T,
+) -> Outcome {
+    let (call, request) = (key.call, &request);
+    let Some(items) = items(call.params)? else {
+        return Ok(single(&call_one(key, call.params, request, output).await?));
+    };
+    let alone = move |item: Params<'a>| call_one(key, item, request, output);
+    let together = move |chunk: Vec<Params<'a>>| call_each(key, chunk, request, output);
+    Box::pin(run_batch(call, style, items, alone, together)).await
+}
+
+async fn call_one<R: GroupedRpc, T>(
+    key: &Key<'_>,
+    item: Params<'_>,
+    request: &impl Fn(String, Params<'_>) -> Result<R, Error>,
+    output: fn(R::Response) -> T,
+) -> Result<T, Error> {
+    let request = request(key.id(), item)?;
+    key.fast(request).await.map(output)
+}
+
+async fn call_each<R: GroupedRpc, T>(
+    key: &Key<'_>,
+    items: Vec<Params<'_>>,
+    request: &impl Fn(String, Params<'_>) -> Result<R, Error>,
+    output: fn(R::Response) -> T,
+) -> Vec<Result<T, Error>> {
+    let (key_id, mut requests) = (key.id(), Vec::with_capacity(items.len()));
+    let checks: Vec<Result<(), Error>> = items
+        .into_iter()
+        .map(|item| request(key_id.clone(), item).map(|valid| requests.push(valid)))
+        .collect();
+    let mut responses = key.each(requests).await.into_iter();
+    let mut next = || responses.next().expect("each request has a result");
+    checks.into_iter().map(|check| check.and_then(|()| next()).map(output)).collect()
+}
+
+fn single(output: &impl Output) -> Reply {
+    Reply::object(|data| output.write(data))
+}
+
+/// `together` does for several items what `operation` does for one.
+async fn run_batch<'a, T, F, G>(
+    call: &Call<'a>,
+    style: Style,
+    items: Vec<Params<'a>>,
+    operation: impl Fn(Params<'a>) -> F,
+    together: impl Fn(Vec<Params<'a>>) -> G,
+) -> Outcome
+where
+    T: Output,
+    F: Future<Output = Result<T, Error>>,
+    G: Future<Output = Vec<Result<T, Error>>>,
+{
     let partial = call.params.status("partial_failure_response_code", StatusCode::BAD_REQUEST)?;
     let account = call.client.peer().account.as_ref();
     let room = account.map(|account| account.expect_response(items.len() * ITEM_BYTES));
@@ -87,9 +156,8 @@ pub(super) async fn run<'a, T: Output, F: Future<Output = Result<T, Error>>>(
     while results.len() < items.len() {
         // The first item runs alone, so that a denied batch leaves one audit record.
         let count = if results.is_empty() { 1 } else { BATCH_PARALLEL };
-        let chunk: Vec<_> =
-            items[results.len()..].iter().copied().take(count).map(&operation).collect();
-        let done: Vec<_> = join_all(chunk).await.into_iter().map(of_item).collect();
+        let chunk: Vec<_> = items[results.len()..].iter().copied().take(count).collect();
+        let done: Vec<_> = together(chunk).await.into_iter().map(of_item).collect();
         for mut result in done {
             // A client's retry would start again, so a batch above the quota could never finish.
             while let Err(error) = &mut result

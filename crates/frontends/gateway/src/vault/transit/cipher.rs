@@ -24,6 +24,10 @@ impl Encrypted {
     const fn new(key_version: u32, ciphertext: Bytes) -> Self {
         Self { ciphertext, key_version, plaintext: None }
     }
+
+    fn of(response: v1::EncryptResponse) -> Self {
+        Self::new(response.key_version, response.ciphertext)
+    }
 }
 
 impl Output for Encrypted {
@@ -35,6 +39,12 @@ impl Output for Encrypted {
 }
 
 struct Decrypted(Bytes);
+
+impl Decrypted {
+    fn of(response: v1::DecryptResponse) -> Self {
+        Self(response.plaintext)
+    }
+}
 
 impl Output for Decrypted {
     fn write(&self, object: &mut Object<'_>) {
@@ -78,9 +88,8 @@ pub(super) async fn encrypt(call: &Call<'_>) -> Outcome {
     let key = &Key::of(call, 0)?;
     call.params.refuse("convergent_encryption", manage::NO_CONVERGENCE)?;
     let run = || {
-        batch::run(call, Style { fails_request: true, always: None }, |item| {
-            encrypt_item(key, item)
-        })
+        let style = Style { fails_request: true, always: None };
+        batch::run_grouped(key, style, encrypt_request, Encrypted::of)
     };
     refuse_beside_batch(call.params, &["key_version", "associated_data"])?;
     match run().await {
@@ -92,41 +101,38 @@ pub(super) async fn encrypt(call: &Call<'_>) -> Outcome {
     }
 }
 
-async fn encrypt_item(key: &Key<'_>, item: Params<'_>) -> Result<Encrypted, Error> {
+fn encrypt_request(key_id: String, item: Params<'_>) -> Result<v1::EncryptRequest, Error> {
     let Options { key_version, derivation_context, aad } = Options::of(item)?;
     let plaintext =
         item.base64("plaintext")?.ok_or_else(|| Error::invalid("missing plaintext to encrypt"))?;
-    let request = v1::EncryptRequest {
-        key_id: key.id(),
+    Ok(v1::EncryptRequest {
+        key_id,
         plaintext,
         aad,
         key_version,
         derivation_context,
         ..Default::default()
-    };
-    let done = key.fast(request).await?;
-    Ok(Encrypted::new(done.key_version, done.ciphertext))
+    })
 }
 
 pub(super) async fn decrypt(call: &Call<'_>) -> Outcome {
     let key = &Key::of(call, 0)?;
     let style = Style { fails_request: true, always: Some(("plaintext", "".into())) };
     refuse_beside_batch(call.params, &["associated_data"])?;
-    batch::run(call, style, |item| decrypt_item(key, item)).await
+    batch::run_grouped(key, style, decrypt_request, Decrypted::of).await
 }
 
-async fn decrypt_item(key: &Key<'_>, item: Params<'_>) -> Result<Decrypted, Error> {
+fn decrypt_request(key_id: String, item: Params<'_>) -> Result<v1::DecryptRequest, Error> {
     let Options { derivation_context, aad, .. } = Options::of(item)?;
     let (key_version, ciphertext) = encoding::read(item, "ciphertext")?;
-    let request = v1::DecryptRequest {
-        key_id: key.id(),
+    Ok(v1::DecryptRequest {
+        key_id,
         ciphertext,
         aad,
         key_version,
         derivation_context,
         ..Default::default()
-    };
-    Ok(Decrypted(key.fast(request).await?.plaintext))
+    })
 }
 
 pub(super) async fn rewrap(call: &Call<'_>) -> Outcome {

@@ -1,7 +1,7 @@
 //! The key that a request names.
 
 use http::StatusCode;
-use twinkeep_api::Rpc;
+use twinkeep_api::{GroupedRpc, Rpc};
 use twinkeep_core::lifecycle::AliasName;
 use twinkeep_proto::v1::ErrorReason;
 
@@ -28,6 +28,14 @@ impl<'a> Key<'a> {
 
     pub(super) async fn fast<R: Rpc>(&self, request: R) -> Result<R::Response, Error> {
         self.call.fast(request).await.map_err(|error| self.explain(error))
+    }
+
+    pub(super) async fn each<R: GroupedRpc>(
+        &self,
+        requests: Vec<R>,
+    ) -> Vec<Result<R::Response, Error>> {
+        let results = self.call.each(requests).await;
+        results.into_iter().map(|result| result.map_err(|error| self.explain(error))).collect()
     }
 
     pub(super) async fn rpc<R: Rpc<Response: Default>>(

@@ -10,13 +10,52 @@ use twinkeep_core::access::Permission;
 use twinkeep_core::key::KeySpec;
 use twinkeep_proto::v1::{self, Algorithm};
 
-use super::batch::{self, Style};
+use super::batch::{self, Output, Style};
 use super::key::Key;
 use super::{describe, encoding};
 use crate::vault::call::Call;
 use crate::vault::error::Error;
 use crate::vault::params::Params;
-use crate::vault::reply::Outcome;
+use crate::vault::reply::{Object, Outcome};
+
+struct Verdict(bool);
+
+impl Verdict {
+    fn of_signature(response: v1::VerifyResponse) -> Self {
+        Self(response.valid)
+    }
+
+    fn of_mac(response: v1::VerifyMacResponse) -> Self {
+        Self(response.valid)
+    }
+}
+
+impl Output for Verdict {
+    fn write(&self, object: &mut Object<'_>) {
+        object.member("valid", &self.0);
+    }
+}
+
+struct Mac {
+    key_version: u32,
+    bytes: Bytes,
+}
+
+impl Mac {
+    fn of(response: v1::GenerateMacResponse) -> Self {
+        Self { key_version: response.key_version, bytes: response.mac }
+    }
+}
+
+impl Output for Mac {
+    fn write(&self, object: &mut Object<'_>) {
+        object.base64("hmac", &encoding::prefix(self.key_version), &self.bytes);
+    }
+
+    fn has(&self, name: &str) -> bool {
+        name == "hmac"
+    }
+}
 
 /// Returns the hash that the path names, or else the first of these parameters.
 fn hash_name(call: &Call<'_>, parameters: &[&str]) -> Result<String, Error> {
@@ -212,28 +251,40 @@ pub(super) async fn verify(call: &Call<'_>) -> Outcome {
     match (count("signature"), count("hmac")) {
         (1.., 0) => {
             let scheme = &Scheme::of(key, Permission::Verify)?;
-            batch::run(call, style, |item| verify_signature(key, scheme, item)).await
+            batch::run_grouped(
+                key,
+                style,
+                |id, item| verify_request(id, scheme, item),
+                Verdict::of_signature,
+            )
+            .await
         }
         (0, 1..) => {
             let algorithm = mac_algorithm(&hash_name(call, &["hash_algorithm", "algorithm"])?)?;
-            batch::run(call, style, |item| verify_mac(key, algorithm, item)).await
+            batch::run_grouped(
+                key,
+                style,
+                |id, item| verify_mac_request(id, algorithm, item),
+                Verdict::of_mac,
+            )
+            .await
         }
         _ => Err(Error::invalid("give either signature or hmac, and the same in all items")),
     }
 }
 
-async fn verify_signature(
-    key: &Key<'_>,
+fn verify_request(
+    key_id: String,
     scheme: &Scheme,
     item: Params<'_>,
-) -> Result<Value, Error> {
+) -> Result<v1::VerifyRequest, Error> {
     let (message, message_type) = scheme.message(item)?;
     let (key_version, signature) = match scheme.is_jws {
         true => encoding::read_jws(item, "signature", scheme.scalar_len)?,
         false => encoding::read(item, "signature")?,
     };
-    let request = v1::VerifyRequest {
-        key_id: key.id(),
+    Ok(v1::VerifyRequest {
+        key_id,
         message,
         message_type,
         signature,
@@ -242,9 +293,7 @@ async fn verify_signature(
         key_version,
         derivation_context: item.base64("context")?.unwrap_or_default(),
         ..Default::default()
-    };
-    let valid = key.fast(request).await?.valid;
-    Ok(json!({ "valid": valid }))
+    })
 }
 
 fn mac_algorithm(hash: &str) -> Result<i32, Error> {
@@ -264,27 +313,26 @@ pub(super) async fn hmac(call: &Call<'_>) -> Outcome {
     let algorithm = mac_algorithm(&hash_name(call, &["algorithm"])?)?;
     let version = call.params.number("key_version")?.unwrap_or(0);
     let style = Style { fails_request: false, always: Some(("valid", false.into())) };
-    batch::run(call, style, |item| generate_mac(key, algorithm, version, item)).await
+    batch::run_grouped(key, style, |id, item| mac_request(id, algorithm, version, item), Mac::of)
+        .await
 }
 
-async fn generate_mac(
-    key: &Key<'_>,
+fn mac_request(
+    key_id: String,
     algorithm: i32,
     key_version: u32,
     item: Params<'_>,
-) -> Result<Value, Error> {
-    let (key_id, message) = (key.id(), input(item, false)?);
-    let request =
-        v1::GenerateMacRequest { key_id, message, algorithm, key_version, ..Default::default() };
-    let done = key.fast(request).await?;
-    Ok(json!({ "hmac": encoding::write(done.key_version, &done.mac) }))
+) -> Result<v1::GenerateMacRequest, Error> {
+    let message = input(item, false)?;
+    Ok(v1::GenerateMacRequest { key_id, message, algorithm, key_version, ..Default::default() })
 }
 
-async fn verify_mac(key: &Key<'_>, algorithm: i32, item: Params<'_>) -> Result<Value, Error> {
-    let (key_id, message) = (key.id(), input(item, false)?);
+fn verify_mac_request(
+    key_id: String,
+    algorithm: i32,
+    item: Params<'_>,
+) -> Result<v1::VerifyMacRequest, Error> {
+    let message = input(item, false)?;
     let (key_version, mac) = encoding::read(item, "hmac")?;
-    let request =
-        v1::VerifyMacRequest { key_id, message, mac, algorithm, key_version, ..Default::default() };
-    let valid = key.fast(request).await?.valid;
-    Ok(json!({ "valid": valid }))
+    Ok(v1::VerifyMacRequest { key_id, message, mac, algorithm, key_version, ..Default::default() })
 }

@@ -16,7 +16,7 @@ use twinkeep_pipeline::{Gate, Peer, RequestContext, operation as op};
 use twinkeep_proto::v1;
 use twinkeep_proto::v1::method;
 
-pub use self::rpc::{EncodedRpc, EncodedStreamRpc, Rpc};
+pub use self::rpc::{EncodedRpc, EncodedStreamRpc, GroupedRpc, Rpc};
 use self::rpc::{Outcome, Routed, ServiceRpcs};
 use super::access::Access;
 use super::access_points::AccessPoints;

@@ -7,7 +7,8 @@ use prost::{DecodeError, Message};
 use twinkeep_core::id::RequestId;
 use twinkeep_pipeline::error::failure::Failure;
 use twinkeep_pipeline::operation::{Declared, Operation};
-use twinkeep_pipeline::{Handle, HandleStream, RequestContext, Responses};
+use twinkeep_pipeline::{Handle, HandleStream, RequestContext, Responses, operation as op};
+use twinkeep_proto::v1;
 use twinkeep_proto::v1::method::Method;
 use zeroize::Zeroizing;
 
@@ -41,6 +42,41 @@ pub trait Rpc: Message + Default + 'static {
         operations: &Operations,
         context: RequestContext,
     ) -> impl Future<Output = Outcome<Self::Response>> + Send;
+}
+
+/// The request of an RPC whose calls can share their admission and key lookup (ADR 104).
+pub trait GroupedRpc: Rpc {
+    /// Runs a call for each request, and returns the outcomes in the same order.
+    fn run_each(
+        requests: Vec<Self>,
+        operations: &Operations,
+        context: RequestContext,
+    ) -> BoxFuture<'_, Vec<Outcome<<Self as Rpc>::Response>>>;
+}
+
+macro_rules! grouped {
+    ($($name:ident $request:ident;)+) => {$(
+        impl GroupedRpc for v1::$request {
+            // Inline, so that it is compiled only where it is used.
+            #[inline]
+            fn run_each(
+                requests: Vec<Self>,
+                operations: &Operations,
+                context: RequestContext,
+            ) -> BoxFuture<'_, Vec<Outcome<<Self as Rpc>::Response>>> {
+                let (gate, crypto) = (&operations.gate, &operations.crypto);
+                Box::pin(gate.call_each::<op::$name, _>(crypto, context, requests))
+            }
+        }
+    )+};
+}
+
+grouped! {
+    Encrypt EncryptRequest;
+    Decrypt DecryptRequest;
+    Verify VerifyRequest;
+    GenerateMac GenerateMacRequest;
+    VerifyMac VerifyMacRequest;
 }
 
 /// An operation and the part of [`Operations`] that handles it.
