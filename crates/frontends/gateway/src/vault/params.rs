@@ -43,12 +43,22 @@ pub(super) fn parse_body(body: &[u8]) -> Result<Map<String, Value>, Error> {
     let object: Option<Map<_, _>> =
         serde_json::from_slice(body).map_err(|error| at("send one object, in UTF-8", error))?;
     let object = object.unwrap_or_default();
-    // If each value became a member, none is nested and none has replaced another.
-    if object.len() != values {
+    // A repeated key has replaced a value.
+    if count(object.values()) != values {
         check_unique_keys(body, str::to_owned)
             .map_err(|error| at("give each field once", error))?;
     }
     Ok(object)
+}
+
+/// Counts the values of an object or list at any depth, as [`check_shape`] does.
+fn count<'a>(values: impl Iterator<Item = &'a Value>) -> usize {
+    let nested = |value: &Value| match value {
+        Value::Array(items) => count(items.iter()),
+        Value::Object(members) => count(members.values()),
+        _ => 0,
+    };
+    values.map(|value| 1 + nested(value)).sum::<usize>().max(1)
 }
 
 /// Tells whether a body is a form. `curl -d` gives JSON a form's content type too.

@@ -69,7 +69,12 @@ fn types_are_as_loose_as_in_vault() {
     assert_eq!(params.seconds("d").unwrap(), Some(5400));
     assert_eq!(params.base64("b").unwrap().unwrap(), "hi");
     assert!(params.number("f").unwrap_err().message.starts_with("f must be an integer"));
-    for body in [r#"{"a":1,"a":2}"#, r#"{"a":{"b":1,"b":2}}"#, r#"{"a":[],"b":",","a":1}"#] {
+    for body in [
+        r#"{"a":1,"a":2}"#,
+        r#"{"a":{"b":1,"b":2}}"#,
+        r#"{"a":[],"b":",","a":1}"#,
+        r#"{"a":[{},[],{"b":{},"b":{}}]}"#,
+    ] {
         assert!(parse_body(body.as_bytes()).unwrap_err().message.ends_with("each field once"));
     }
 }
