@@ -13,7 +13,7 @@ use zeroize::Zeroize as _;
 
 use super::error::{Code, Error};
 use crate::encoding::{BASE64, wiped};
-use crate::json::check_shape;
+use crate::json::{check_shape, parse_object};
 
 pub(super) const NO_GRANTS: &str =
     "there are no grants; use a key policy or `twinkeep access grant`";
@@ -64,8 +64,8 @@ impl Params {
         let text = twinkeep_files::input::decode(body).ok_or_else(malformed)?;
         let body = text.as_bytes().trim_ascii();
         check_shape(body).map_err(|problem| Code::SERIALIZATION.with(problem))?;
-        let members = serde_json::from_slice(if body.is_empty() { b"{}" } else { body });
-        let mut params = Self(members.map_err(|_| malformed())?);
+        let members = if body.is_empty() { Some(Map::new()) } else { parse_object(body) };
+        let mut params = Self(members.ok_or_else(malformed)?);
         params.0.retain(|_, value| !value.is_null());
         if let Some(name) = params.0.keys().find(|name| !known.split(' ').any(|own| own == *name)) {
             return Err(match REFUSED.iter().find(|(refused, ..)| refused == name) {

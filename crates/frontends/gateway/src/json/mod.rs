@@ -2,9 +2,10 @@
 //!
 //! `direct` reads the usual requests and `write` all responses. `typed` skips the protobuf bytes
 //! for crypto RPCs. prost-reflect's general parser reads the other requests, and tests compare all
-//! three modules with that library.
+//! three modules with that library. `object` reads the requests of the Vault and AWS APIs.
 
 mod direct;
+mod object;
 mod schema;
 mod strict;
 mod typed;
@@ -22,6 +23,7 @@ use serde_path_to_error::{Path, Segment, Track};
 use twinkeep_files::json::{RESERVED_KEY, check_unique_keys, starts_with_reserved_key};
 use twinkeep_proto::v1::method::Method;
 
+pub(crate) use self::object::parse_object;
 pub use self::schema::Schema;
 pub(crate) use self::typed::{FromJson, ToJson};
 pub(crate) use self::write::{from_object, from_protobuf};

@@ -170,10 +170,14 @@ fn plain(value: &(impl Serialize + ?Sized), out: &mut Vec<u8>) {
     serde_json::to_writer(out, value).expect("a vector takes all bytes");
 }
 
-fn string(text: &str, out: &mut Vec<u8>) {
+/// Tells whether a text has a byte that a JSON string cannot contain as it is.
+pub(super) fn needs_escapes(text: &[u8]) -> bool {
     // Without an early exit, so that the compiler vectorizes the loop.
-    let is_escaped = |byte: u8| (byte < b' ') | (byte == b'"') | (byte == b'\\');
-    match text.bytes().fold(false, |found, byte| found | is_escaped(byte)) {
+    text.iter().fold(false, |found, &byte| found | (byte < b' ') | (byte == b'"') | (byte == b'\\'))
+}
+
+fn string(text: &str, out: &mut Vec<u8>) {
+    match needs_escapes(text.as_bytes()) {
         true => plain(text, out),
         false => quoted(out, |out| out.extend_from_slice(text.as_bytes())),
     }

@@ -13,7 +13,7 @@ use zeroize::{Zeroize as _, Zeroizing};
 
 use super::error::Error;
 use crate::encoding::{BASE64, wiped};
-use crate::json::check_shape;
+use crate::json::{check_shape, parse_object};
 
 /// Like Vault, it ignores the unused bits of the last character.
 static LENIENT: GeneralPurpose =
@@ -40,9 +40,12 @@ pub(super) fn parse_body(body: &[u8]) -> Result<Map<String, Value>, Error> {
             "failed to parse JSON input at line {line}, column {column}: {problem}"
         ))
     };
-    let object: Option<Map<_, _>> =
-        serde_json::from_slice(body).map_err(|error| at("send one object, in UTF-8", error))?;
-    let object = object.unwrap_or_default();
+    let object = match parse_object(body) {
+        Some(object) => object,
+        None => serde_json::from_slice::<Option<Map<String, Value>>>(body)
+            .map_err(|error| at("send one object, in UTF-8", error))?
+            .unwrap_or_default(),
+    };
     // A repeated key has replaced a value.
     if count(object.values()) != values {
         check_unique_keys(body, str::to_owned)
