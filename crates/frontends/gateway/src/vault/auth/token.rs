@@ -68,28 +68,37 @@ pub(super) async fn unchanged(call: &Call<'_>) -> Outcome {
 
 pub(super) async fn lookup(call: &Call<'_>) -> Outcome {
     let token = own(call).await?;
-    let mut data = json!({
-        "id": call.token, "accessor": token.id, "display_name": token.caller,
-        "policies": with_default(&token.policy_names), "meta": metadata(&token),
-        "ttl": seconds_left(call, &token), "expire_time": time(token.expires_unix_ms),
-        "explicit_max_ttl": 0, "renewable": !is_stored(call), "entity_id": "", "type": "service",
-        "orphan": !token.is_child, "num_uses": 0, "path": "auth/token/create",
-    });
-    if token.issued_unix_ms != 0 {
-        data["creation_time"] = (token.issued_unix_ms / 1000).into();
-        data["creation_ttl"] = token.ttl_s.into();
-        data["issue_time"] = time(token.issued_unix_ms).into();
-    }
-    if let Some(role) = token.role.filter(|_| !token.is_child) {
-        data["path"] = format!("auth/{}/login", role.mount).into();
-    }
-    if token.periodic {
-        data["period"] = token.ttl_s.into();
-    }
-    if !token.cidrs.is_empty() {
-        data["bound_cidrs"] = token.cidrs.into();
-    }
-    Ok(Reply::data(&data))
+    let path = match token.role.as_ref().filter(|_| !token.is_child) {
+        Some(role) => format!("auth/{}/login", role.mount),
+        None => "auth/token/create".to_owned(),
+    };
+    Ok(Reply::object(|data| {
+        data.member("id", call.token);
+        data.member("accessor", &token.id);
+        data.member("display_name", &token.caller);
+        data.member("policies", &with_default(&token.policy_names));
+        data.member("meta", &metadata(&token));
+        data.member("ttl", &seconds_left(call, &token));
+        data.member("expire_time", &time(token.expires_unix_ms));
+        data.member("explicit_max_ttl", &0);
+        data.member("renewable", &!is_stored(call));
+        data.member("entity_id", "");
+        data.member("type", "service");
+        data.member("orphan", &!token.is_child);
+        data.member("num_uses", &0);
+        data.member("path", &path);
+        if token.issued_unix_ms != 0 {
+            data.member("creation_time", &(token.issued_unix_ms / 1000));
+            data.member("creation_ttl", &token.ttl_s);
+            data.member("issue_time", &time(token.issued_unix_ms));
+        }
+        if token.periodic {
+            data.member("period", &token.ttl_s);
+        }
+        if !token.cidrs.is_empty() {
+            data.member("bound_cidrs", &token.cidrs);
+        }
+    }))
 }
 
 pub(super) async fn renew(call: &Call<'_>) -> Outcome {

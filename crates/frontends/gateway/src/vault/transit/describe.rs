@@ -3,7 +3,7 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
-use serde_json::{Map, Value, json};
+use serde_json::{Map, json};
 use twinkeep_pipeline::limits::PAGE_SIZE_MAX;
 use twinkeep_pki::pem;
 use twinkeep_proto::v1::{self, ErrorReason, KeySpec, KeyUsage, KeyVersionState, TransitCipher};
@@ -12,7 +12,7 @@ use super::key::Key;
 use crate::limits::VAULT_ALIAS_PAGES_MAX;
 use crate::vault::call::Call;
 use crate::vault::error::Error;
-use crate::vault::reply::{Outcome, Reply, time};
+use crate::vault::reply::{Object, Outcome, Reply, time};
 
 pub(super) const DAY_S: u64 = 86_400;
 
@@ -67,8 +67,7 @@ pub(super) async fn show(key: &Key<'_>) -> Outcome {
     let described = rpc!(key, DescribeKeyRequest { key_id: key.id() })?;
     let min_available = min_available_version(&described);
     let native = described.key.unwrap_or_default();
-    let (kind, mut data) = (type_name(&native), properties(key.name, &native));
-    data["min_available_version"] = min_available.into();
+    let kind = type_name(&native);
     let is_pair = native.usage() == KeyUsage::SignVerify || kind.starts_with("rsa");
     let lacks_context = context.is_empty() && native.transit.is_some_and(|transit| transit.derived);
     let (mut versions, mut is_withheld) = (Map::new(), false);
@@ -96,14 +95,18 @@ pub(super) async fn show(key: &Key<'_>) -> Outcome {
         };
         versions.insert(version.number.to_string(), shown);
     }
-    match native.spec() {
-        KeySpec::Hmac256 => {
-            data["key_size"] = native.transit.unwrap_or_default().hmac_key_bytes.max(32).into()
+    let reply = Reply::object(|data| {
+        write_properties(data, key.name, &kind, &native);
+        data.member("min_available_version", &min_available);
+        match native.spec() {
+            KeySpec::Hmac256 => {
+                data.member("key_size", &native.transit.unwrap_or_default().hmac_key_bytes.max(32));
+            }
+            _ => data.member("keys", &versions),
         }
-        _ => data["keys"] = versions.into(),
-    }
+    });
     let warning = is_withheld.then_some("public keys need GetPublicKey on an enabled key");
-    Ok(warning.into_iter().fold(Reply::data(&data), Reply::with_warning))
+    Ok(warning.into_iter().fold(reply, Reply::with_warning))
 }
 
 /// Returns the oldest version that is not destroyed or about to be; 0 if no older one is.
@@ -127,34 +130,31 @@ fn type_name(key: &v1::Key) -> String {
     }
 }
 
-fn properties(name: &str, key: &v1::Key) -> Value {
-    let (kind, derived) = (type_name(key), key.transit.is_some_and(|transit| transit.derived));
+fn write_properties(data: &mut Object<'_>, name: &str, kind: &str, key: &v1::Key) {
+    let derived = key.transit.is_some_and(|transit| transit.derived);
     let does_both = key.transit.is_some() && kind.starts_with("rsa");
     let encrypts = does_both || key.usage() == KeyUsage::EncryptDecrypt;
-    let primary = key.primary_version.clone().unwrap_or_default();
-    let mut data = json!({
-        "name": name,
-        "type": kind,
-        "derived": derived,
-        "latest_version": primary.number,
-        "min_decryption_version": key.min_decryption_version.max(1),
-        "min_encryption_version": key.min_encryption_version,
-        "auto_rotate_period": u64::from(key.rotation_period_days) * DAY_S,
-        "deletion_allowed": !key.deletion_protection,
-        "exportable": false,
-        "allow_plaintext_backup": false,
-        "imported_key": primary.origin() == v1::Origin::External,
-        "supports_encryption": encrypts,
-        "supports_decryption": encrypts,
-        "supports_signing": does_both || key.usage() == KeyUsage::SignVerify,
-        "supports_derivation": key.transit.is_some()
-            && matches!(key.spec(), KeySpec::Aes256 | KeySpec::Ed25519),
-    });
+    let derives = key.transit.is_some() && matches!(key.spec(), KeySpec::Aes256 | KeySpec::Ed25519);
+    let primary = key.primary_version.as_ref();
+    data.member("name", name);
+    data.member("type", kind);
+    data.member("derived", &derived);
+    data.member("latest_version", &primary.map_or(0, |version| version.number));
+    data.member("min_decryption_version", &key.min_decryption_version.max(1));
+    data.member("min_encryption_version", &key.min_encryption_version);
+    data.member("auto_rotate_period", &(u64::from(key.rotation_period_days) * DAY_S));
+    data.member("deletion_allowed", &!key.deletion_protection);
+    data.member("exportable", &false);
+    data.member("allow_plaintext_backup", &false);
+    data.member("imported_key", &primary.is_some_and(|one| one.origin() == v1::Origin::External));
+    data.member("supports_encryption", &encrypts);
+    data.member("supports_decryption", &encrypts);
+    data.member("supports_signing", &(does_both || key.usage() == KeyUsage::SignVerify));
+    data.member("supports_derivation", &derives);
     if derived {
-        data["kdf"] = "hkdf_sha256".into();
-        data["convergent_encryption"] = false.into();
+        data.member("kdf", "hkdf_sha256");
+        data.member("convergent_encryption", &false);
     }
-    data
 }
 
 /// Returns a public key as PEM, or for Ed25519 as base64. Returns `None` if the caller may not read
