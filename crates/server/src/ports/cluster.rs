@@ -188,6 +188,10 @@ impl ClusterControl for Cluster {
         }
     }
 
+    fn is_sealed(&self) -> bool {
+        self.unsealer.is_sealed()
+    }
+
     fn peers(&self) -> BTreeMap<NodeId, PeerHealth> {
         let status = self.node().status();
         let leader = status.leader;

@@ -78,6 +78,9 @@ pub struct Network {
 }
 
 impl Network {
+    /// The region of a cluster that has not named one.
+    pub const DEFAULT_REGION: &str = "local";
+
     /// Reads the network, including what only the nodes' records name so far.
     ///
     /// # Errors
@@ -107,7 +110,7 @@ impl Network {
     /// Returns the region's name.
     #[must_use]
     pub fn region(&self) -> &str {
-        self.region.as_ref().map_or("local", RegionName::as_str)
+        self.region.as_ref().map_or(Self::DEFAULT_REGION, RegionName::as_str)
     }
 
     pub(crate) fn vswitches(&self) -> impl Iterator<Item = (&VswitchName, &Vswitch)> {

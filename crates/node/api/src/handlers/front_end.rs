@@ -3,7 +3,6 @@
 
 use std::time::Duration;
 
-use twinkeep_core::network::Network;
 use twinkeep_pipeline::deadline;
 use twinkeep_pipeline::ports::Freshness;
 
@@ -47,9 +46,6 @@ impl Operations {
     /// Returns the cluster's region, or `None` if the store cannot be read.
     #[must_use]
     pub fn region(&self) -> Option<String> {
-        Some(match self.caches.records.network().ok()? {
-            Some(stored) => stored.region().to_owned(),
-            None => Network::current(&*self.ports.control.view()).ok()?.region().to_owned(),
-        })
+        self.caches.records.region().ok()
     }
 }

@@ -30,6 +30,9 @@ pub trait ClusterControl: Send + Sync {
     /// Returns how this node is.
     fn status(&self) -> NodeStatus;
 
+    /// Returns [`NodeStatus::sealed`], without the cost of the other fields.
+    fn is_sealed(&self) -> bool;
+
     /// Returns this node's view of each peer's health. The health of unlisted nodes is unknown.
     fn peers(&self) -> BTreeMap<NodeId, PeerHealth>;
 

@@ -293,6 +293,12 @@ impl Records {
         self.fetch(&self.network, &(), |network| network)
     }
 
+    /// Returns the cluster's region.
+    pub fn region(&self) -> Result<String, Fault> {
+        let network = self.network()?;
+        Ok(network.as_ref().map_or(Network::DEFAULT_REGION, |stored| stored.region()).to_owned())
+    }
+
     /// Returns the instance of a key, which always exists.
     pub fn instance_of(&self, key: &KeyRecord) -> Result<Cached<InstanceRecord>, CallError> {
         self.instance(key.instance)?.ok_or_else(|| CallError::Missing(key.instance.to_string()))

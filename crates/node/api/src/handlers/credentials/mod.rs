@@ -15,7 +15,6 @@ use std::sync::Arc;
 use twinkeep_core::access::{Grant, Permission, Scope};
 use twinkeep_core::credential::{Credential, CredentialChange, CredentialId};
 use twinkeep_core::name::CallerName;
-use twinkeep_core::network::Network;
 use twinkeep_core::outcome::Applied;
 use twinkeep_core::policy::{PolicyLocation, Target};
 use twinkeep_pipeline::change::{Changes, unexpected_outcome};
@@ -175,7 +174,7 @@ impl Handle<op::GetCallerIdentity> for Credentials {
             groups.push(v1::CallerGroup { name: name.to_string(), grants });
         }
         let by_rule = call.rule_default();
-        let sealed = self.ports.cluster.status().sealed;
+        let sealed = self.ports.cluster.is_sealed();
         let unseals =
             |grant: &Grant| grant.scope == Scope::Cluster && grant.role.permits(Permission::Unseal);
         let seal = match sealed && binding.grants.iter().any(unseals) {
@@ -207,7 +206,7 @@ impl Handle<op::GetCallerIdentity> for Credentials {
             default_instance_ids: by_rule
                 .map_or_else(|| convert::default_instances(binding), |id| vec![id.to_string()]),
             default_instances_pinned: by_rule.is_some() || binding.attached.defaults.pinned,
-            region: Network::current(&*self.changes.control().view())?.region().to_owned(),
+            region: call.records().region()?,
             source_address: call
                 .audit_record()
                 .source()

@@ -97,6 +97,10 @@ impl ClusterControl for FakeCluster {
         }
     }
 
+    fn is_sealed(&self) -> bool {
+        self.custody.is_sealed()
+    }
+
     async fn raise_version(
         &self,
         _: &CallerName,
