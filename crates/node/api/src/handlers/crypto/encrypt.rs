@@ -1,6 +1,5 @@
 //! Encrypt, Decrypt, ReEncrypt.
 
-use bytes::Bytes;
 use twinkeep_core::id::{KeyId, KeyVersionNumber};
 use twinkeep_core::key::{Algorithm, KeyUsage};
 use twinkeep_core::record::{KeyRecord, Origin};
@@ -9,6 +8,7 @@ use twinkeep_envelope::ciphertext::Header;
 use twinkeep_envelope::{Context, text};
 use twinkeep_pipeline::error::{CallError, Invalid};
 use twinkeep_pipeline::limits::{PLAINTEXT_BYTES_MAX, Work};
+use twinkeep_pipeline::message::wiped;
 use twinkeep_pipeline::parse::field::ContextFields;
 use twinkeep_pipeline::parse::reference::KeyRef;
 use twinkeep_pipeline::parse::wire::Wire as _;
@@ -189,11 +189,11 @@ impl SingleKey for op::Decrypt {
         operands: Operands<'_>,
     ) -> Result<v1::DecryptResponse, CallError> {
         let Operands { key, ready, context, .. } = operands;
-        let plaintext = open_sealed(key.resource(), ready, &Sealed::of(request), context).await?;
+        let mut plaintext =
+            open_sealed(key.resource(), ready, &Sealed::of(request), context).await?;
         Ok(v1::DecryptResponse {
             plaintext_crc32c: checksum::of(&plaintext),
-            // Wiped when the last handle to these bytes is dropped.
-            plaintext: Bytes::from_owner(plaintext),
+            plaintext: wiped(std::mem::take(&mut *plaintext)),
             key_id: ready.key_id(),
             key_version_id: ready.version_id(),
             algorithm: ready.algorithm.to_wire(),

@@ -11,6 +11,7 @@ mod crypto;
 mod declared;
 mod details;
 mod logins;
+mod payload;
 mod rotation;
 mod secrets;
 
@@ -23,6 +24,7 @@ use twinkeep_core::key::Algorithm;
 use twinkeep_core::name::{Grantee, InstanceName};
 use twinkeep_envelope::ciphertext::Header;
 
+pub use self::payload::wiped;
 use crate::parse::reference::{AliasRef, KeyRef};
 use crate::parse::wire::Wire as _;
 
