@@ -102,13 +102,25 @@ pub(super) fn check_unchanged(
     Ok(())
 }
 
+/// Returns the number of shares that `init` has created. The cluster file may have been edited
+/// since, and an `init` that was killed has written only some of them.
+fn share_count(cluster: &ClusterFile, results: &Results, out: &OutputDir) -> anyhow::Result<usize> {
+    let options = out.read(OutputDir::INIT_OPTIONS)?;
+    let options = options.unwrap_or_else(|| cluster.init_options().join("\n"));
+    let requested = options
+        .lines()
+        .find_map(|line| line.strip_prefix("--shares=")?.split_once('/')?.1.parse::<usize>().ok())
+        .with_context(|| format!("{} is damaged", shown(&out.path(OutputDir::INIT_OPTIONS))))?;
+    Ok(requested.max(results.0.keys().filter(|name| name.starts_with("share-")).count()))
+}
+
 fn save(
     first: &Prepared<'_>,
     results: &Results,
     out: &OutputDir,
     lock: Option<&Lock>,
 ) -> anyhow::Result<()> {
-    let shares = 1..=first.host.cluster.unseal.shares;
+    let shares = 1..=share_count(first.host.cluster, results, out)?;
     let shares = shares.map(|n| (OutputDir::SHARES, format!("share-{n}.txt")));
     // Encrypted shares cannot be compared, so the bundle, which is written first, shows whether an
     // interrupted run of this cluster has left them.
@@ -124,14 +136,17 @@ fn save(
         (ADMIN, format!("{ADMIN}.pem")),
         (ADMIN, CallerFiles::ROOT.to_owned()),
     ];
-    for (folder, name) in others.into_iter().chain(shares) {
-        let text = results.require(&name).with_context(|| {
-            format!(
-                "{} was initialized, but its output was lost before it was saved, as after a \
-                 reboot; stop the node, empty its data directory, and run this command again",
-                first.host
-            )
-        })?;
+    let files: Vec<_> = others.into_iter().chain(shares).collect();
+    // Checked first, because a part of this output would keep the next cluster's from being saved.
+    ensure!(
+        files.iter().all(|(_, name)| results.require(name).is_ok()),
+        "{} was initialized, but its output was lost before it was saved in {out}, as after a \
+         reboot. If a run with another directory has saved it, continue with that directory. \
+         Otherwise stop the node, empty its data directory, and run this command again",
+        first.host
+    );
+    for (folder, name) in files {
+        let text = results.require(&name)?;
         let path = out.path(folder).join(name);
         match lock.filter(|_| folder == OutputDir::SHARES) {
             Some(lock) => out.write(&path, &lock.encrypt(text)?)?,
@@ -166,4 +181,69 @@ pub(super) async fn issue(admin: &Client, out: &OutputDir, caller: &str) -> anyh
     out.write(&files.path("key"), &pem::danger_private_key(&key))?;
     out.write(&files.folder.join(CallerFiles::ROOT), &issued.endpoint_trust_pem)?;
     out.write(&files.path("pem"), &issued.certificate_chain_pem)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::path::Path;
+
+    use super::super::plan::{Facts, Goal, Start};
+    use super::super::prepare::hosts;
+    use super::super::tests::guide;
+    use super::*;
+
+    fn results<'a>(found: impl IntoIterator<Item = (&'a str, &'a str)>) -> Results {
+        let found = found.into_iter().map(|(name, text)| (name.to_owned(), text.to_owned().into()));
+        Results(found.collect())
+    }
+
+    /// Continues a run that was killed during `init` of five shares, of which the host has
+    /// `on_host`. The cluster file now has `in_file`. Returns the number of saved shares.
+    fn resume(folder: &Path, on_host: u32, in_file: u32) -> anyhow::Result<usize> {
+        let out = OutputDir::open(folder.join("prod"))?;
+        let mut cluster = ClusterFile::parse(&guide())?;
+        (cluster.unseal.threshold, cluster.unseal.shares) = (3, 5);
+        record_options(&cluster, &out)?;
+        (cluster.unseal.threshold, cluster.unseal.shares) = (2, in_file);
+
+        let goal = Goal {
+            cluster: &cluster,
+            file: Path::new("prod.toml"),
+            out: out.root(),
+            start: Start::Initialize,
+            apply_changes: false,
+            is_setup: false,
+            credential: None,
+        };
+        let inspected = results([("version", env!("CARGO_PKG_VERSION"))]);
+        let first = Prepared::of(&goal, &Facts::default(), hosts(&cluster)[0], &inspected)?;
+        let shares: Vec<_> = (1..=on_host).map(|n| format!("share-{n}.txt")).collect();
+        let names = [OutputDir::BUNDLE, "admin.key", "admin.pem", CallerFiles::ROOT];
+        let names = names.into_iter().chain(shares.iter().map(String::as_str));
+        let output = names.map(|name| (name, name)).chain([("identity.toml", "cluster = 'clu'")]);
+        save(&first, &results(output), &out, None)?;
+        Ok(out.path(OutputDir::SHARES).read_dir()?.count())
+    }
+
+    /// A lower number in the file once saved too few shares, before the host's copy was deleted. A
+    /// higher one had the output reported as lost.
+    #[test]
+    fn every_share_is_saved_although_the_file_was_edited_since_init() {
+        for in_file in [2, 5, 7] {
+            let folder = tempfile::tempdir().unwrap();
+            assert_eq!(resume(folder.path(), 5, in_file).unwrap(), 5, "{in_file}");
+        }
+    }
+
+    #[test]
+    fn incomplete_output_leaves_no_file_that_blocks_the_next_cluster() {
+        for in_file in [2, 5] {
+            let folder = tempfile::tempdir().unwrap();
+            let error = resume(folder.path(), 2, in_file).unwrap_err().to_string();
+            assert!(error.contains("its output was lost"), "{error}");
+            for name in [OutputDir::BUNDLE, OutputDir::SHARES, OutputDir::CLUSTER_ID, ADMIN] {
+                assert!(!folder.path().join("prod").join(name).exists(), "{name}");
+            }
+        }
+    }
 }

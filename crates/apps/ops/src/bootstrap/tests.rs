@@ -15,7 +15,7 @@ fn toml_blocks(page: &str) -> impl Iterator<Item = &str> {
 }
 
 /// Returns the cluster file of the install guide.
-fn guide() -> String {
+pub(super) fn guide() -> String {
     let page = include_str!("../../../../../docs/operations/install-cluster.md");
     let text = toml_blocks(page).next().unwrap().to_owned();
     (1..=3).fold(text, |text, number| text.replacen("age1…:…", &key(number), 1))
