@@ -3,6 +3,10 @@
 //! `twinkeepd` calls [`main`]. Simulations run the same node through [`run_on`], with their own
 //! [`Host`].
 
+// First, so that its macros apply to the other modules.
+#[macro_use]
+mod output;
+
 mod admin;
 mod clock;
 mod config;

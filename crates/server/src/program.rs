@@ -1,6 +1,6 @@
 //! The command line of `twinkeepd`, and process startup: hardening, self-tests and the runtime.
 
-use std::io::{self, Write};
+use std::io::Write;
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::sync::Arc;
@@ -14,7 +14,7 @@ use twinkeep_sysmem::time_slice;
 use crate::config::{self, Config};
 use crate::host::{Host, System};
 use crate::telemetry::{Telemetry, log_filter};
-use crate::{metrics, node, offline, resource_limits};
+use crate::{metrics, node, offline, output, resource_limits};
 
 /// The Twinkeep cluster node.
 #[derive(Debug, Parser)]
@@ -90,8 +90,7 @@ pub fn main() -> ExitCode {
         eprintln!("twinkeepd: cannot protect the process: {error}");
         return ExitCode::FAILURE;
     }
-    let done = dispatch(Arguments::parse().command)
-        .and_then(|()| ignore_broken_pipe(io::stdout().flush()));
+    let done = dispatch(Arguments::parse().command).and_then(|()| output::check());
     if let Err(error) = &done {
         // Further lines are indented, so that a file name with a line break cannot pass for a
         // message of its own.
@@ -110,21 +109,14 @@ fn report(message: &str) {
     let _ = twinkeep_log::Output.write_all(format!("twinkeepd: {message}\n").as_bytes());
 }
 
-/// Ignores a closed standard output, so that the command's result decides the exit code.
-pub(crate) fn ignore_broken_pipe(printed: io::Result<()>) -> anyhow::Result<()> {
-    match printed {
-        Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(()),
-        printed => Ok(printed?),
-    }
-}
-
 fn dispatch(command: Command) -> anyhow::Result<()> {
     match command {
         Command::Run { config } => run(&config),
         Command::Identity { config } => offline::identity::print(&Config::load(&config)?),
         Command::CheckConfig { config } => {
             config.iter().try_for_each(|path| log_filter(&Config::load(path)?.log).map(drop))?;
-            ignore_broken_pipe(writeln!(io::stdout(), "the configuration is valid"))
+            println!("the configuration is valid");
+            Ok(())
         }
         Command::ConfigExample => {
             print!("{}", config::example());

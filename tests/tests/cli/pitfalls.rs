@@ -28,6 +28,11 @@ async fn crypto_commands_report_what_happened() -> anyhow::Result<()> {
         "",
     )?;
     ok("closed twinkeep audit verify a1/data/audit")?;
+    for command in ["config-example", "self-test", "identity --config a1/twinkeepd.toml"] {
+        ok(&format!("closed bash -c 'twinkeepd {command} 2>&1'"))?;
+    }
+    ok("closed twinkeepd operator-key --out unread.age; test -s unread.age")?;
+    fails("twinkeepd config-example >/dev/full", 1, "cannot write to standard output")?;
     ok("closed twinkeep crypto verify --key $(<signer) m")?;
     ok("closed twinkeep crypto decrypt c")?;
     fails("closed twinkeep crypto data-key --key $KEY --plaintext-out alone", 1, "closed")?;

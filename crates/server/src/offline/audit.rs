@@ -1,6 +1,5 @@
 //! `twinkeepd audit-verify`: checks a node's audit log from its files alone.
 
-use std::io::{self, Write as _};
 use std::path::PathBuf;
 
 use anyhow::Context;
@@ -35,7 +34,7 @@ impl AuditVerify {
             twinkeep_audit::verify_signed(&self.folder, self.head, &keys).with_context(|| {
                 format!("{} cannot be checked", plain(&self.folder.to_string_lossy()))
             })?;
-        crate::program::ignore_broken_pipe(writeln!(io::stdout(), "{report}"))?;
+        println!("{report}");
         anyhow::ensure!(report.is_intact(), "the audit log is not intact");
         Ok(())
     }
