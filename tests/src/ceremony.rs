@@ -155,6 +155,14 @@ impl<'a> Ceremony<'a> {
         self.exits(&self.command, 0)
     }
 
+    /// As [`Self::switch`], after an interrupted run that may have reported the success already.
+    pub fn finish(&self) -> anyhow::Result<()> {
+        let ran = self.shell.run_script(&self.command)?;
+        let is_complete = ran.code == 0 || (ran.code == 4 && ran.err.contains("already complete"));
+        ensure!(is_complete, "`{}`: {ran:?}{}", self.command, self.shell.logs());
+        Ok(())
+    }
+
     /// Returns the label of the root key that was confirmed.
     pub fn label(&self) -> anyhow::Result<String> {
         let listed = self.exits(&format!("ls {}", self.bundle()), 0)?.out;

@@ -3,6 +3,7 @@
 
 use std::fs;
 use std::path::PathBuf;
+use std::sync::OnceLock;
 
 use anyhow::Context;
 use serde::Deserialize;
@@ -21,6 +22,8 @@ const STAGED_SHARES: &str = "staged-shares";
 /// One ceremony, in a directory of the volume.
 pub(crate) struct RootCeremony {
     dir: String,
+    /// The new key's label, once the command has reported success. It does so only once.
+    completed: OnceLock<String>,
 }
 
 /// The result of one run of `twinkeep cluster rotate-root`. `label` names the new root key.
@@ -43,12 +46,15 @@ pub(crate) fn share_files() -> Vec<PathBuf> {
 
 impl RootCeremony {
     pub(crate) fn new(dir: String) -> Self {
-        Self { dir }
+        Self { dir, completed: OnceLock::new() }
     }
 
     /// Runs the starter's command once, and has the operators sign if it waits for them. The nodes
     /// in `without` need not hold the new key.
     pub(crate) fn advance(&self, without: &[u64]) -> anyhow::Result<Progress> {
+        if let Some(label) = self.completed.get() {
+            return Ok(Progress::Complete { label: label.clone() });
+        }
         let dir = &self.dir;
         let without: Vec<_> = without.iter().map(|id| format!("--without {id}")).collect();
         // `--restage` has an effect only if no reachable node holds the staged key.
@@ -61,7 +67,10 @@ impl RootCeremony {
         match &progress {
             Progress::WaitingForApprovals => self.approve()?,
             Progress::WaitingForConfirmations { label } => self.confirm(label)?,
-            Progress::WaitingForNodes | Progress::Rewrapping | Progress::Complete { .. } => {}
+            Progress::Complete { label } => {
+                self.completed.get_or_init(|| label.clone());
+            }
+            Progress::WaitingForNodes | Progress::Rewrapping => {}
         }
         Ok(progress)
     }

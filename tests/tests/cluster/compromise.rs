@@ -320,7 +320,9 @@ fn recover(cluster: &Cluster, nodes: &[&Node], stolen: &Stolen) -> anyhow::Resul
     let ceremony = ceremony.with("--yes");
     ceremony.switch()?;
     // The starter's certificate no longer works, so this run must use the new one.
-    ceremony.switch().map(drop)
+    let again = cluster.fails(ceremony.command(), 4, "already complete")?;
+    ensure!(!again.err.contains("is revoked"), "{again:?}");
+    Ok(())
 }
 
 async fn status(client: &Client) -> Result<(), Error> {

@@ -153,7 +153,7 @@ impl Drill {
             ceremony.restage()?;
             ceremony.confirm()?;
         }
-        ceremony.switch().map(drop)
+        ceremony.finish()
     }
 
     /// Interrupts a second ceremony after its switch, since the first may have finished meanwhile.
@@ -165,7 +165,7 @@ impl Drill {
             epoch(root) == 3 && root.rewrap.as_ref().is_none_or(|progress| progress.done > 0)
         });
         self.interrupt(&ceremony, rewrapping, &[&new]).await.context("while re-wrapping")?;
-        ceremony.switch()?;
+        ceremony.finish()?;
         self.strike(&new).await.context("after the retirement")
     }
 }

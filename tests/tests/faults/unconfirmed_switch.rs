@@ -17,11 +17,13 @@ async fn slow_recovery_waits_for_a_node_that_does_not_confirm_the_switch() -> an
     cluster.succeeds("mv kept.key recovery/alice.key")?;
     ensure!(ceremony.switch()?.err.contains("Every earlier credential is revoked"));
 
+    // As if that run had been killed just before its report.
+    cluster.succeeds("rm recovery/complete")?;
     cluster.kill([cluster.node("a2")?])?;
     ceremony.switch()?;
 
     // To the command, this looks like a node that is cut off and still serves its own callers.
-    cluster.succeeds("rm recovery/switched")?;
+    cluster.succeeds("rm recovery/switched recovery/complete")?;
     let ran = cluster.shell(ceremony.command())?;
     ensure!(ran.code == WAITING && ran.out.contains("Node 2 has not confirmed"), "{ran:?}");
     ensure!(!ran.err.contains("is revoked") && !ran.out.contains("rotation is complete."));

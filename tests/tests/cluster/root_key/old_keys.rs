@@ -52,6 +52,8 @@ async fn old_shares_and_bundle_open_nothing_after_a_rotation() -> anyhow::Result
     needs_new_shares(&cluster, b1, &ceremony).context("b1, which missed the rotation")?;
     cluster.data_nodes().try_for_each(|node| until_decrypts(&cluster, node))?;
     ceremony.switch()?;
+    // A job that reuses the directory was once told that the root key was rotated again.
+    cluster.fails(ceremony.command(), 4, "use a new directory")?;
 
     // A restore issues as many shares as the rotation did, but not to its holders.
     cluster.kill(cluster.nodes())?;

@@ -13,7 +13,7 @@ use twinkeep_core::admission::Approval;
 use twinkeep_core::name::CallerName;
 use twinkeep_core::record::Operator;
 use twinkeep_core::root::{Handout, RootOrder};
-use twinkeep_orders::root_order::is_signed_by;
+use twinkeep_orders::root_order::{digest, is_signed_by};
 use twinkeep_orders::{RootOrderFile, handout};
 
 use crate::work_dir::{WorkDir, signature_files};
@@ -30,6 +30,8 @@ impl Directory {
     pub(super) const CONFIRMATIONS: &'static str = "confirmations";
     /// Exists once the nodes have confirmed the switch.
     pub(super) const SWITCHED: &'static str = "switched";
+    /// Exists once a run has shown that the ceremony is complete.
+    pub(super) const COMPLETE: &'static str = "complete";
 
     pub(super) fn open(path: PathBuf) -> anyhow::Result<Self> {
         let dir = WorkDir::open(path, "ceremony")?;
@@ -46,6 +48,16 @@ impl Directory {
     pub(super) fn order(&self) -> anyhow::Result<Option<RootOrderFile>> {
         let parsed = self.read(Self::ORDER)?.map(|text| RootOrderFile::parse(&text)).transpose();
         parsed.with_context(|| format!("cannot parse {}", shown(&self.path(Self::ORDER))))
+    }
+
+    /// Records that an order has reached a stage, such as [`Self::SWITCHED`].
+    pub(super) fn mark(&self, stage: &str, order: &RootOrder) -> anyhow::Result<()> {
+        self.write(&self.path(stage), &hex::encode(digest(order)))
+    }
+
+    /// Tells whether that was recorded. The directory may have been used for another order.
+    pub(super) fn is_marked(&self, stage: &str, order: &RootOrder) -> anyhow::Result<bool> {
+        Ok(self.read(stage)? == Some(hex::encode(digest(order))))
     }
 
     /// Returns the handout, if it belongs to the order.

@@ -8,12 +8,12 @@ use twinkeep_cli_base::service::admission::{approvals_of, now_ms};
 use twinkeep_cli_base::service::idempotent;
 use twinkeep_cli_base::ui::effect::Effect;
 use twinkeep_cli_base::ui::error::{Advice, Usage};
-use twinkeep_cli_base::ui::output::{plain, shown};
+use twinkeep_cli_base::ui::output::{plain, shown, time};
 use twinkeep_cli_base::view::rewrap::Rewrap;
 use twinkeep_client::{Client, v1};
 use twinkeep_core::admission::Approval;
 use twinkeep_core::root::{Handout, RootLabel, RootOrder};
-use twinkeep_orders::{RootOrderFile, handout, root_order};
+use twinkeep_orders::{RootOrderFile, handout};
 
 use super::CeremonyOptions;
 use super::compromised::Recovery;
@@ -21,7 +21,7 @@ use super::describe::latest;
 use super::directory::{Directory, Signatures};
 use super::nodes::{Survey, data_node_keys, not_switched};
 use super::order::Wish;
-use super::plan::{Facts, Goal, Look, Step, conflict, rotation, staged};
+use super::plan::{Facts, Goal, Look, Step, conflict, is_long_past, rotation, staged};
 use super::report::{Report, State};
 use crate::context::Context;
 use crate::procedure::{self, Hosts};
@@ -111,14 +111,22 @@ impl<'a> Ceremony<'a> {
         })
     }
 
-    pub(super) async fn advance(mut self) -> anyhow::Result<Report> {
+    pub(super) async fn advance(&mut self) -> anyhow::Result<Report> {
         let (order, path) = (self.order().clone(), self.dir.path(Directory::ORDER));
         let (restage, yes) = (self.options.restage, self.options.compromise.yes);
         let goal = Goal { order: &order, path: &path, restage, yes };
-        if let (_, Some(state)) = procedure::run(&goal, &mut self).await? {
+        if let (_, Some(state)) = procedure::run(&goal, self).await? {
             self.report.state = state;
         }
-        Ok(self.report)
+        Ok(self.report.clone())
+    }
+
+    /// Records that a report was shown. A run that is killed earlier leaves that to the next.
+    pub(super) fn record_shown(&self, report: &Report) -> anyhow::Result<()> {
+        match report.state {
+            State::Complete => self.dir.mark(Directory::COMPLETE, self.order()),
+            _ => Ok(()),
+        }
     }
 
     pub(super) async fn cancel(&self) -> anyhow::Result<Report> {
@@ -236,6 +244,16 @@ impl<'a> Ceremony<'a> {
         let mut report = self.report.clone();
         let rotation =
             rotation(self.order(), &root).context("the node does not show the switch")?.clone();
+        let finished = format!(
+            "this run changed nothing: the ceremony in {} is already complete, and switched to \
+             root key {} at {}; for another ceremony, use a new directory",
+            shown(self.dir.root()),
+            plain(&rotation.label),
+            time(rotation.switched_unix_ms)
+        );
+        if self.dir.is_marked(Directory::COMPLETE, self.order())? {
+            return Err(conflict(finished));
+        }
         let mut confirmed = rotation.confirmed_by;
         let handout = self.dir.handout(self.order())?;
         let label = |handout: &Handout| RootLabel::of(&handout.keys.command_key).to_string();
@@ -265,28 +283,26 @@ impl<'a> Ceremony<'a> {
             sleep(POLL_INTERVAL).await;
             root = self.client.describe_root(v1::DescribeRootRequest::default()).await?;
         }
-        if let Some(recovery) = self.recovery() {
-            recovery.save_exposure(&self.client, report.nodes_not_switched.is_empty()).await?;
-        }
         report.state = match report.rewrap {
             _ if !report.nodes_not_switched.is_empty() => State::WaitingForNodes,
             Some(_) => State::Rewrapping,
+            None if is_long_past(self.order(), now_ms()?) => return Err(conflict(finished)),
             None => State::Complete,
         };
+        if let Some(recovery) = self.recovery() {
+            recovery.save_exposure(&self.client, report.nodes_not_switched.is_empty()).await?;
+        }
         Ok(report)
     }
 
     /// Waits for the nodes to show the switch, and returns those that are still needed. Once they
     /// have shown it, a later outage does not reopen the ceremony.
     async fn wait_for_switch(&self, members: &[v1::Member]) -> anyhow::Result<Vec<u64>> {
-        let (marker, deadline) =
-            (self.dir.path(Directory::SWITCHED), Instant::now() + SWITCH_WAIT_MAX);
-        // The directory may have been used for another order.
-        let digest = hex::encode(root_order::digest(self.order()));
-        while self.dir.read(Directory::SWITCHED)?.as_ref() != Some(&digest) {
+        let deadline = Instant::now() + SWITCH_WAIT_MAX;
+        while !self.dir.is_marked(Directory::SWITCHED, self.order())? {
             let nodes = not_switched(&self.client, members, self.order()).await;
             if nodes.is_empty() {
-                self.dir.write(&marker, &digest)?;
+                self.dir.mark(Directory::SWITCHED, self.order())?;
                 break;
             }
             if Instant::now() >= deadline {

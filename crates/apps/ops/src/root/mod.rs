@@ -79,12 +79,13 @@ impl CeremonyOptions {
         // A cancellation needs no earlier files, and has none to keep.
         let _temporary = self.cancel.then(|| Temporary::of(&self.dir));
         let dir = Directory::open(self.dir.clone())?;
-        let ceremony = Box::pin(Ceremony::open(context, self, wish, dir)).await?;
+        let mut ceremony = Box::pin(Ceremony::open(context, self, wish, dir)).await?;
         let report = match self.cancel {
             true => Box::pin(ceremony.cancel()).await?,
             false => Box::pin(ceremony.advance()).await?,
         };
         context.show(&report)?;
+        ceremony.record_shown(&report)?;
         Ok(report.outcome())
     }
 }

@@ -12,6 +12,9 @@ use super::order::why_outdated;
 use super::report::State;
 use crate::procedure::{self, Next, Observed, Refusal, look, step};
 
+/// How long after its order's expiry a ceremony can still be reported as a success.
+const REPORT_AGE_MAX_MS: u64 = 7 * 24 * 3600 * 1000;
+
 /// The switch to the root key that an order describes.
 #[derive(Clone, Copy)]
 pub(super) struct Goal<'a> {
@@ -154,6 +157,12 @@ pub(super) fn rotation<'r>(
 ) -> Option<&'r v1::RootRotation> {
     let digest = root_order::digest(order);
     root.rotations.iter().find(|rotation| rotation.order_sha256[..] == digest[..])
+}
+
+/// Tells whether a run comes so late that it is meant as another ceremony. The directory does not
+/// show that if the last run ended during the re-wrapping, or was of release 0.5.0.
+pub(super) fn is_long_past(order: &RootOrder, now_ms: u64) -> bool {
+    now_ms.saturating_sub(order.expires_ms) > REPORT_AGE_MAX_MS
 }
 
 /// Returns the staged ceremony, which must be that of the order.

@@ -6,6 +6,7 @@ use twinkeep_orders::root_order::{parse_operator, public_key};
 
 use super::directory::{Directory, Temporary};
 use super::order::{Wish, why_outdated};
+use super::plan::is_long_past;
 use super::report::{Report, State};
 
 pub(super) const EXPIRES_MS: u64 = 1_800_000_000_000;
@@ -140,6 +141,21 @@ fn outdated_order_is_refused_with_its_cause() {
             .unwrap()
             .contains("restored")
     );
+}
+
+#[test]
+fn ceremony_is_over_once_its_own_order_is_marked_or_long_expired() {
+    let folder = tempfile::tempdir().unwrap();
+    let dir = Directory::open(folder.path().to_owned()).unwrap();
+    let written = order(&Wish::default());
+    assert!(!dir.is_marked(Directory::COMPLETE, &written).unwrap());
+    dir.mark(Directory::COMPLETE, &written).unwrap();
+    assert!(dir.is_marked(Directory::COMPLETE, &written).unwrap());
+    let next = RootOrder { number: written.number + 1, ..written.clone() };
+    assert!(!dir.is_marked(Directory::COMPLETE, &next).unwrap());
+
+    let after_days = |days: u64| is_long_past(&written, EXPIRES_MS + days * 86_400_000);
+    assert!(!is_long_past(&written, 0) && !after_days(7) && after_days(8));
 }
 
 #[test]
