@@ -124,7 +124,7 @@ fn offboarding_keeps_its_bytes() {
         AnyCredential::AccessKey(name(&"A".repeat(20))),
     ];
     let proposals = [
-        CredentialChange::Offboard(caller(), subject.clone()),
+        CredentialChange::Offboard(caller(), subject.clone(), vec![caller()]),
         CredentialChange::Reinstate(caller(), 1),
         CredentialChange::RevokeEach(revoked),
     ]
@@ -143,7 +143,7 @@ fn offboarding_keeps_its_bytes() {
         by,
         at_ms: 1,
         reinstated_ms: Some(2),
-        link: Link::Subject(caller()),
+        link: Link::PartOf(caller()),
     };
     check("offboarding", &(proposals.to_vec(), record, holder));
 }

@@ -103,11 +103,20 @@ impl JwtIssuer {
     /// Tells whether one of its rules can name a caller.
     #[must_use]
     pub fn can_name(&self, caller: &CallerName) -> bool {
-        // The fixed start rules out most callers without building a pattern.
-        self.rules.iter().any(|rule| {
-            caller.as_str().starts_with(rule.caller.split('{').next().unwrap_or_default())
-                && rule.callers().matches(caller.as_str())
-        })
+        self.rules.iter().any(|rule| rule.can_name(caller))
+    }
+
+    /// Tells whether its `iss` belongs to one provider, as OpenID Connect requires of an HTTPS URL.
+    /// Unrelated Kubernetes clusters have the same default.
+    #[must_use]
+    pub fn has_unique_iss(&self) -> bool {
+        self.issuer.strip_prefix("https://").is_some_and(|it| !it.starts_with("kubernetes.default"))
+    }
+
+    /// Tells whether both get their JWTs from one provider, so that a subject is the same person.
+    #[must_use]
+    pub fn has_provider_of(&self, other: &Self) -> bool {
+        self.issuer == other.issuer && (self.has_unique_iss() || self.keys == other.keys)
     }
 
     /// Returns whose signatures it accepts.
@@ -151,6 +160,14 @@ pub struct Rule {
 }
 
 impl Rule {
+    /// Tells whether it can name a caller.
+    #[must_use]
+    pub fn can_name(&self, caller: &CallerName) -> bool {
+        // The fixed start rules out most callers without building a pattern.
+        caller.as_str().starts_with(self.caller.split('{').next().unwrap_or_default())
+            && self.callers().matches(caller.as_str())
+    }
+
     /// Returns a pattern that matches every caller that the rule can name.
     fn callers(&self) -> Glob {
         let mut parts = self.caller.split('{');

@@ -243,9 +243,10 @@ pub enum CredentialChange {
     /// Sets or deletes a JWT issuer, given the revision of [`JwtIssuers`] that the proposer saw.
     #[n(4)]
     SetIssuer(#[n(0)] IssuerName, #[n(1)] Option<JwtIssuer>, #[n(2)] Option<Revision>),
-    /// Offboards a name, which may be derived from an issuer's subject.
+    /// Offboards a name, which may be derived from an issuer's subject, and the person's other
+    /// names.
     #[n(10)]
-    Offboard(#[n(0)] CallerName, #[n(1)] Option<(IssuerName, String)>),
+    Offboard(#[n(0)] CallerName, #[n(1)] Option<(IssuerName, String)>, #[n(2)] Vec<CallerName>),
     /// Ends the offboarding that began at this time.
     #[n(11)]
     Reinstate(#[n(0)] CallerName, #[n(1)] UnixMs),
@@ -262,7 +263,7 @@ impl CredentialChange {
             Self::Renew { new, .. } => ("renew a certificate", Some(new.0.to_string())),
             Self::Revoke { id, .. } => ("revoke a credential", Some(id.to_string())),
             Self::SetIssuer(name, ..) => ("change a JWT issuer", Some(name.to_string())),
-            Self::Offboard(name, _) => ("offboard a caller", Some(name.to_string())),
+            Self::Offboard(name, ..) => ("offboard a caller", Some(name.to_string())),
             Self::Reinstate(name, _) => ("reinstate a caller", Some(name.to_string())),
             Self::RevokeEach(_) => ("revoke credentials", None),
         }

@@ -31,29 +31,27 @@ pub struct Offboarding {
     /// When it was reinstated. The record stays, because older short-lived tokens stay invalid.
     #[n(4)]
     pub reinstated_ms: Option<UnixMs>,
-    /// The record that began and ends together with this one.
+    /// The offboarding with which this one began and ends.
     #[n(5)]
     pub link: Link,
 }
 
-/// Ties a caller to the subject of its last JWT. Without that, its holder could sign in to a login
-/// role with a JWT that lacks the claim from which the caller's name is built.
+/// Ties the names of one person together.
 #[derive(Clone, Debug, PartialEq, Eq, minicbor::Encode, minicbor::Decode)]
 pub enum Link {
-    /// There is no other record.
+    /// An admin gave this name.
     #[n(0)]
     None,
-    /// This is the caller's record, and the other one has this name.
+    /// This is another name of the person who was offboarded under that name.
     #[n(1)]
-    Subject(#[n(0)] CallerName),
-    /// This is the subject's record, which lists leave out.
-    #[n(2)]
-    Caller(#[n(0)] CallerName),
+    PartOf(#[n(0)] CallerName),
 }
 
 impl Offboarding {
     /// What all rows start with.
     pub const PREFIX: &[u8] = b"offboarded/";
+    /// What the name of a subject starts with.
+    pub const SUBJECT_PREFIX: &str = "subject.";
 
     /// Returns the mark that changes with any record.
     #[must_use]
@@ -64,6 +62,21 @@ impl Offboarding {
     /// Tells whether a name is offboarded now.
     pub fn blocks(state: &(impl Read + ?Sized), name: &CallerName) -> Result<bool, Fault> {
         Ok(Self::load(state, name)?.is_some_and(|one| one.reinstated_ms.is_none()))
+    }
+
+    /// Returns the name that the admin offboarded.
+    #[must_use]
+    pub const fn origin(&self) -> &CallerName {
+        match &self.link {
+            Link::None => &self.name,
+            Link::PartOf(name) => name,
+        }
+    }
+
+    /// Tells whether lists show it. They leave out a subject that is known only by its hash.
+    #[must_use]
+    pub fn is_listed(&self) -> bool {
+        self.link == Link::None || !self.name.as_str().starts_with(Self::SUBJECT_PREFIX)
     }
 
     /// Returns the time of its last change. It increases with each change.

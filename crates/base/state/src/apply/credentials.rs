@@ -42,8 +42,8 @@ impl Apply<'_> {
             CredentialChange::SetIssuer(name, issuer, expected) => {
                 return self.set_issuer(name, issuer, expected);
             }
-            CredentialChange::Offboard(name, subject) => {
-                return self.offboard(name, subject, actor);
+            CredentialChange::Offboard(name, subject, aliases) => {
+                return self.offboard(name, subject, aliases, actor);
             }
             CredentialChange::Reinstate(name, at_ms) => return self.reinstate(&name, at_ms),
             CredentialChange::RevokeEach(all) => return self.revoke_each(&all),

@@ -9,7 +9,6 @@ use twinkeep_core::credential::{
 use twinkeep_core::login::SecretId;
 use twinkeep_core::name::{CallerName, IssuerName};
 use twinkeep_core::outcome::{Applied, Refusal};
-use twinkeep_core::people::Person;
 use twinkeep_core::record::stamp::Stamp;
 use twinkeep_core::record::{Binding, Record as _};
 use twinkeep_core::state::Fault;
@@ -21,34 +20,56 @@ impl Apply<'_> {
         &mut self,
         name: CallerName,
         subject: Option<(IssuerName, String)>,
+        aliases: Vec<CallerName>,
         actor: Option<CallerName>,
     ) -> Result<Applied, Stop> {
         let by = actor.ok_or(Refusal::NoActor)?;
-        if let Some(old) = Offboarding::load(self.state, &name)?
-            && old.reinstated_ms.is_none()
-        {
-            // Named by itself, a subject no longer follows its caller's reinstatement.
-            if subject.is_some() && old.subject.is_none() {
-                Offboarding { subject, link: Link::None, ..old }.save(self.state)?;
-            }
-            return Ok(Applied::Cluster);
-        }
-        let binding = Binding::load(self.state, &name)?;
-        if self.locks_out(binding.as_ref(), &Binding::empty(name.clone()))? {
+        if self.are_last_admins(&Vec::from_iter(aliases.iter().chain([&name])))? {
             return Err(Refusal::LastAdmin.into());
         }
-        let mut record =
+        let new =
             Offboarding { name, subject, by, at_ms: 0, reinstated_ms: None, link: Link::None };
-        if let Some(other) = Person::load(self.state, &record.name)?.and_then(|it| it.subject_name)
-            && !Offboarding::blocks(self.state, &other)?
-        {
-            let link = Link::Caller(record.name.clone());
-            self.begin_offboarding(Offboarding { name: other.clone(), link, ..record.clone() })?;
-            record.link = Link::Subject(other);
+        let old = Offboarding::load(self.state, &new.name)?;
+        let record = match old.filter(|old| old.reinstated_ms.is_none()) {
+            // Named by itself, a subject no longer follows its caller's reinstatement.
+            Some(old) if new.subject.is_some() && old.subject.is_none() => {
+                let record = Offboarding { subject: new.subject, link: Link::None, ..old };
+                record.save(self.state)?;
+                record
+            }
+            Some(old) => old,
+            None => {
+                self.end_anonymous_tokens(&new)?;
+                self.begin_offboarding(new.clone())?;
+                new
+            }
+        };
+        // A repetition adds the names that have become known since.
+        for name in aliases {
+            if !Offboarding::blocks(self.state, &name)? {
+                let link = Link::PartOf(record.origin().clone());
+                let part = Offboarding { name, subject: None, link, ..record.clone() };
+                self.end_anonymous_tokens(&part)?;
+                self.begin_offboarding(part)?;
+            }
         }
-        self.end_anonymous_tokens(&record)?;
-        self.begin_offboarding(record)?;
         Ok(Applied::Cluster)
+    }
+
+    /// Tells whether someone can manage access now, and nobody could without these callers.
+    fn are_last_admins(&self, leavers: &[&CallerName]) -> Result<bool, Fault> {
+        let mut has_admin = false;
+        for binding in Binding::all(&*self.state)? {
+            if binding.can_manage_access(None)
+                && !Offboarding::blocks(&*self.state, &binding.caller)?
+            {
+                if !leavers.contains(&&binding.caller) {
+                    return Ok(false);
+                }
+                has_admin = true;
+            }
+        }
+        Ok(has_admin)
     }
 
     fn begin_offboarding(&mut self, record: Offboarding) -> Result<(), Fault> {
@@ -67,10 +88,10 @@ impl Apply<'_> {
             Some((named, _)) => named == name,
             None => issuer.can_name(&record.name),
         };
-        let own = issuers.iter().filter(|(name, (issuer, _))| knows(name, issuer));
-        let signers: Vec<_> = own.map(|(_, (issuer, _))| issuer.signer()).collect();
+        let known = issuers.iter().filter(|(name, (issuer, _))| knows(name, issuer));
+        let own: Vec<_> = known.map(|(_, (issuer, _))| issuer).collect();
         for (name, (issuer, _)) in &issuers {
-            if signers.contains(&issuer.signer()) {
+            if own.iter().any(|one| one.has_provider_of(issuer)) {
                 Stamp::Offboarded.set(self.state, name, self.signed_ms)?;
             }
         }
@@ -85,20 +106,17 @@ impl Apply<'_> {
         Ok(Applied::Cluster)
     }
 
+    /// Reinstates a name, and the person's other names.
     pub(super) fn end_offboarding(&mut self, name: &CallerName) -> Result<(), Fault> {
-        match Offboarding::load(self.state, name)? {
-            Some(record) if record.reinstated_ms.is_none() => {
+        let named = Offboarding::load(self.state, name)?;
+        let Some(named) = named.filter(|it| it.reinstated_ms.is_none()) else { return Ok(()) };
+        for record in Offboarding::list(&*self.state, Offboarding::PREFIX, &[], usize::MAX)? {
+            if record.reinstated_ms.is_none() && record.origin() == named.origin() {
                 let reinstated_ms = Some(self.signed_ms.max(record.at_ms.saturating_add(1)));
-                if let Link::Subject(other) = &record.link
-                    && Offboarding::load(self.state, other)?
-                        .is_some_and(|it| it.link == Link::Caller(name.clone()))
-                {
-                    self.end_offboarding(other)?;
-                }
-                Offboarding { reinstated_ms, ..record }.save(self.state)
+                Offboarding { reinstated_ms, ..record }.save(self.state)?;
             }
-            _ => Ok(()),
         }
+        Ok(())
     }
 
     pub(super) fn check_not_offboarded(&self, caller: &CallerName) -> Result<(), Stop> {

@@ -136,7 +136,7 @@ fn changed(command: &Command) -> Option<(String, InstanceId)> {
         },
         Command::Credential(change) => match &**change {
             CredentialChange::SetIssuer(name, ..) => everywhere(name),
-            CredentialChange::Offboard(caller, _) => everywhere(caller),
+            CredentialChange::Offboard(caller, ..) => everywhere(caller),
             _ => None,
         },
         _ => None,

@@ -412,7 +412,7 @@ fn offboarding_is_applied_again_and_a_reinstatement_is_only_listed() {
     let node = &mut raised(ClusterVersion::NEWEST);
     let stored = |node: &Node| Offboarding::load(&node.state, &caller("eve")).unwrap().unwrap();
     let carried = go_back(node, |node| {
-        succeeds(node, CredentialChange::Offboard(caller("eve"), None).into());
+        succeeds(node, CredentialChange::Offboard(caller("eve"), None, Vec::new()).into());
     });
     assert_eq!(shown(&carried.applied), ["offboarding: offboarded"]);
     assert_eq!(shown(&carried.review), NO_ITEMS);
@@ -421,4 +421,16 @@ fn offboarding_is_applied_again_and_a_reinstatement_is_only_listed() {
         succeeds(node, CredentialChange::Reinstate(caller("eve"), stored(node).at_ms).into());
     });
     assert_eq!(review, ["offboarding: reinstated after the point, and still offboarded"]);
+}
+
+#[test]
+fn offboarding_of_a_subject_is_applied_again_with_its_callers() {
+    let node = &mut raised(ClusterVersion::NEWEST);
+    let carried = go_back(node, |node| {
+        let subject = Some(("sso".parse().unwrap(), "eve".to_owned()));
+        let change = CredentialChange::Offboard(caller("subject.1"), subject, vec![caller("eve")]);
+        succeeds(node, change.into());
+    });
+    assert_eq!(carried.applied.len(), 2, "{carried:?}");
+    assert!(Offboarding::blocks(&node.state, &caller("eve")).unwrap());
 }

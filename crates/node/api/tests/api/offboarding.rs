@@ -8,6 +8,7 @@ use twinkeep_pipeline::ports::{ControlPlane as _, KeyCustody as _};
 
 use crate::approval_rules::{approve, enable};
 use crate::groups::{Company, roles};
+use crate::jwt::Signer;
 use crate::node::Json;
 use crate::vault::Vault;
 
@@ -249,16 +250,16 @@ async fn jwt_without_the_claim_of_its_callers_name_is_blocked_and_a_namesake_is_
     let (node, mut issuer) = (&company.node, company.issuer("sso", "groups"));
     let rule = |team: &str| {
         let (claims, caller) =
-            (json!([{"name": "of", "pattern": team}]), format!("{team}.{{oid}}"));
+            (json!([{"name": "of", "pattern": team}]), format!("{team}.{{login}}"));
         json!({"claims": claims, "caller": caller, "defaultInstanceId": "main"})
     };
     issuer["issuer"]["rules"] = json!([rule("a"), rule("b")]);
     node.ok("admin", "PutJwtIssuer", issuer).await;
-    assert_eq!(state(node, &company.with(json!({"of": "a", "oid": "x"}))).await, "OK");
+    assert_eq!(state(node, &company.with(json!({"of": "a", "login": "x"}))).await, "OK");
     let (ports, caches) = (node.operations.ports(), node.operations.caches());
     twinkeep_api::maintenance::record_people(ports, caches, true).await.unwrap();
     let bare = team_login(node, "sso", &company.with(json!({}))).await;
-    let namesake = company.with(json!({"of": "b", "oid": "x", "sub": "bob"}));
+    let namesake = company.with(json!({"of": "b", "login": "x", "sub": "bob"}));
     node.ok("admin", "OffboardCaller", who("a.x")).await;
     assert_eq!([state(node, &bare).await, state(node, &namesake).await], [REVOKED, "OK"]);
     let listed = node.ok("admin", "ListOffboardings", json!({})).await;
@@ -266,4 +267,127 @@ async fn jwt_without_the_claim_of_its_callers_name_is_blocked_and_a_namesake_is_
     node.ok("admin", "ReinstateCaller", who("a.x")).await;
     node.clock.advance(Duration::from_secs(1));
     assert_eq!(state(node, &team_login(node, "sso", &company.with(json!({}))).await).await, "OK");
+}
+
+/// Trusts the keys of these signers for the audience of the issuer's name.
+async fn trust(node: &Json, name: &str, iss: &str, signers: &[&Signer], rules: Value) {
+    let keys = Vec::from_iter(signers.iter().map(|signer| signer.jwk()));
+    let jwks = json!({"keys": keys}).to_string();
+    let issuer =
+        json!({"name": name, "issuer": iss, "audiences": [name], "jwks": jwks, "rules": rules});
+    node.ok("admin", "PutJwtIssuer", json!({"issuer": issuer})).await;
+}
+
+fn subject_at(issuer: &str) -> Value {
+    json!({"who": {"issuer": issuer, "subject": "ann"}})
+}
+
+const PROVIDER: &str = "https://issuer.invalid";
+
+#[tokio::test]
+async fn person_is_offboarded_at_every_issuer_of_their_provider() {
+    for leaver in [who("web.ann"), subject_at("web")] {
+        let (node, old, new) = (&Json::start().await, Signer::new("old"), Signer::new("new"));
+        trust(node, "web", PROVIDER, &[&old], json!([{"caller": "web.{sub}"}])).await;
+        trust(node, "cli", PROVIDER, &[&old, &new], json!([{"caller": "cli.{sub}"}])).await;
+        node.ok("admin", "GrantRoles", roles("web.ann", "KEY_USER", "main")).await;
+        let ann = new.bearer(json!({"aud": "cli"}));
+        let bob = new.bearer(json!({"aud": "cli", "sub": "bob"}));
+        let stored = bearer(node, "admin", "CreateToken", json!({"caller": "cli.ann"})).await;
+        let login = team_login(node, "cli", &ann).await;
+
+        node.ok("admin", "OffboardCaller", leaver.clone()).await;
+        for credential in [&ann, &stored, &login] {
+            assert_eq!(state(node, credential).await, REVOKED, "{leaver}");
+        }
+        assert_eq!(state(node, &bob).await, "OK");
+        node.ok("admin", "DeleteJwtIssuer", json!({"name": "web"})).await;
+        assert_eq!(state(node, &ann).await, REVOKED);
+        node.ok("admin", "ReinstateCaller", leaver).await;
+        assert_eq!([state(node, &ann).await, state(node, &stored).await], ["OK", REVOKED]);
+    }
+}
+
+/// Entra ID gives a person another `sub` for each application.
+#[tokio::test]
+async fn person_with_two_subjects_is_offboarded_by_the_claim_of_their_name() {
+    let (node, signer) = (&Json::start().await, Signer::new("one"));
+    for name in ["web", "cli"] {
+        let claims = json!([{"name": "roles", "pattern": name}]);
+        let rules = json!([{"claims": claims, "caller": format!("{name}.{{oid}}")}]);
+        trust(node, name, PROVIDER, &[&signer], rules).await;
+    }
+    let jwt = signer.bearer(json!({"aud": "cli", "roles": "cli", "oid": "x"}));
+    assert_eq!(state(node, &jwt).await, "OK");
+    node.ok("admin", "OffboardCaller", json!({"who": {"caller": "web.x"}, "unknown": true})).await;
+    assert_eq!(state(node, &jwt).await, REVOKED);
+}
+
+#[tokio::test]
+async fn kubernetes_clusters_stay_separate_unless_they_share_a_key() {
+    const ISS: &str = "https://kubernetes.default.svc.cluster.local";
+    let (node, east, west) = (&Json::start().await, Signer::new("east"), Signer::new("west"));
+    let spare = Signer::new("spare");
+    trust(node, "east", ISS, &[&east], json!([{"caller": "east.{sub}"}])).await;
+    trust(node, "west", ISS, &[&west], json!([{"caller": "west.{sub}"}])).await;
+    node.ok("admin", "OffboardCaller", subject_at("east")).await;
+    assert_eq!(state(node, &east.bearer(json!({"iss": ISS, "aud": "east"}))).await, REVOKED);
+    assert_eq!(state(node, &west.bearer(json!({"iss": ISS, "aud": "west"}))).await, "OK");
+
+    trust(node, "copy", ISS, &[&west, &spare], json!([{"caller": "copy.{sub}"}])).await;
+    let refused = node.call("admin", "OffboardCaller", subject_at("west")).await.to_string();
+    assert!(refused.contains("share a signing key"), "{refused}");
+}
+
+#[tokio::test]
+async fn caller_whose_subject_is_unknown_is_not_reported_as_offboarded() {
+    let (node, signer) = (&Json::start().await, Signer::new("one"));
+    trust(node, "web", PROVIDER, &[&signer], json!([{"caller": "web.{oid}"}])).await;
+    node.ok("admin", "GrantRoles", roles("web.x", "KEY_USER", "main")).await;
+    let refused = node.call("admin", "OffboardCaller", who("web.x")).await.to_string();
+    assert!(refused.contains("--subject"), "{refused}");
+}
+
+#[tokio::test]
+async fn subject_is_offboarded_with_its_callers_and_what_they_issued() {
+    let company = Company::start().await;
+    let (node, mut issuer) = (&company.node, company.issuer("sso", "groups"));
+    issuer["issuer"]["rules"][0]["caller"] = json!("sso.{oid}");
+    node.ok("admin", "PutJwtIssuer", issuer).await;
+    company.grant("admin", "sso.x", "ADMIN", "").await;
+    let ann = company.with(json!({"oid": "x", "groups": []}));
+    let issued = bearer(node, &ann, "CreateToken", json!({"caller": "app"})).await;
+    let own = bearer(node, "admin", "CreateToken", json!({"caller": "sso.x"})).await;
+    let (ports, caches) = (node.operations.ports(), node.operations.caches());
+    twinkeep_api::maintenance::record_people(ports, caches, true).await.unwrap();
+
+    let mut request = subject_at("sso");
+    assert_eq!(node.ok("admin", "OffboardCaller", request.clone()).await["issuedTotal"], "1");
+    assert_eq!([state(node, &own).await, state(node, &issued).await], [REVOKED, "OK"]);
+    request["revokeIssued"] = json!(true);
+    node.ok("admin", "OffboardCaller", request).await;
+    assert_eq!(state(node, &issued).await, REVOKED);
+}
+
+#[tokio::test]
+async fn subject_of_the_last_admin_is_not_offboarded() {
+    let company = Company::start().await;
+    let (node, root) = (&company.node, company.with(json!({"sub": "bob", "groups": ["root"]})));
+    let bindings = node.ok("admin", "ListRoleBindings", json!({"pageSize": 1000})).await;
+    company.grant("admin", "group:sso:root", "ADMIN", "").await;
+    company.grant("admin", "sso.ann", "ADMIN", "").await;
+    for binding in bindings["bindings"].as_array().unwrap() {
+        node.ok(&root, "OffboardCaller", who(binding["caller"].as_str().unwrap())).await;
+    }
+    assert_eq!(node.reason(&root, "OffboardCaller", subject_at("sso")).await, "LAST_ADMIN");
+}
+
+#[tokio::test]
+async fn caller_that_people_share_outlives_one_of_them() {
+    let (node, signer) = (&Json::start().await, Signer::new("one"));
+    let rule = |sub: &str| json!({"claims": [{"name": "sub", "pattern": sub}], "caller": "team"});
+    trust(node, "web", PROVIDER, &[&signer], json!([rule("ann"), rule("bob")])).await;
+    node.ok("admin", "OffboardCaller", subject_at("web")).await;
+    assert_eq!(state(node, &signer.bearer(json!({"aud": "web"}))).await, REVOKED);
+    assert_eq!(state(node, &signer.bearer(json!({"aud": "web", "sub": "bob"}))).await, "OK");
 }

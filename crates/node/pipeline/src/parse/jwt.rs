@@ -3,6 +3,7 @@
 //! Only asymmetric algorithms are accepted, and only with the issuer's configured keys: a token's
 //! own `jwk`, `jku` and `x5u` are never used.
 
+mod aliases;
 mod holder;
 mod keys;
 
@@ -25,6 +26,7 @@ use twinkeep_core::record::Digest;
 use twinkeep_files::json::has_reserved_key;
 use twinkeep_files::text::plain;
 
+pub use self::aliases::Aliases;
 pub(crate) use self::holder::rules_hash;
 pub use self::holder::subject_name;
 use self::keys::Key;

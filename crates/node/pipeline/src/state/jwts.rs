@@ -107,7 +107,8 @@ impl Verified {
             let groups = self.groups.as_ref().map(|groups| &groups.token);
             let Claims { caller, subject, .. } = &self.claims;
             Person {
-                subject_name: (!subject.is_empty()).then(|| subject_name(&self.issuer, subject)),
+                subject_name: (!subject.is_empty())
+                    .then(|| subject_name(&self.issuer, issuer, subject)),
                 ..Person::new(caller.clone(), self.issuer.clone(), name, groups)
             }
         })

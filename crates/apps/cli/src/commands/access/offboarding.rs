@@ -158,7 +158,7 @@ struct Offboarded {
 impl Show for Offboarded {
     fn table(&self, out: &mut dyn Write) -> io::Result<()> {
         writeln!(out, "offboarded   {}", self.offboarding.who.text())?;
-        if self.offboarding.who.caller.is_empty() {
+        if self.offboarding.who.caller.is_empty() && self.revoked_own + self.issued_total == 0 {
             let hint = "see `twinkeep audit search --person`";
             return writeln!(out, "issued       unknown for a subject; {hint}");
         }

@@ -52,10 +52,11 @@ pub(crate) async fn list(r: &Request<'_>) -> Result<Reply> {
 fn outcome(response: &v1::OffboardCallerResponse, back: Action) -> Result<Reply> {
     let (is_everywhere, pending) = (response.effective_everywhere, &response.pending_in);
     let notice = revoked(LIST, t!("offboarding-done"), is_everywhere, pending)?;
-    // Nobody knows what a subject has issued.
+    // A subject may have issued credentials under a name that nobody knows.
     let who = response.offboarding.as_ref().and_then(|it| it.who.as_ref());
+    let has_list = who.is_some_and(|who| !who.caller.is_empty()) || response.issued_total > 0;
     let note = match notice {
-        Reply::Done(_, note) if who.is_some_and(|who| !who.caller.is_empty()) => note,
+        Reply::Done(_, note) if has_list => note,
         other => return Ok(other),
     };
     let line = |one: &v1::IssuedCredential| {

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use twinkeep_core::credential::{Link, Offboarding};
+use twinkeep_core::credential::Offboarding;
 use twinkeep_core::name::CallerName;
 use twinkeep_core::record::Record as _;
 use twinkeep_core::state::{Fault, Write};
@@ -36,7 +36,7 @@ pub(super) fn apply_again(
         let is_blocked = ours.is_some_and(|ours| ours.reinstated_ms.is_none());
         let shown = theirs.subject.as_ref().map(|(issuer, sub)| format!("{sub:?} of {issuer}"));
         let item = Item::new("offboarding", &shown.unwrap_or_else(|| name.to_string()));
-        let is_listed = !matches!(theirs.link, Link::Caller(_));
+        let is_listed = theirs.is_listed();
         if is_blocked && theirs.reinstated_ms.is_some() {
             let detail = "reinstated after the point, and still offboarded";
             review.extend(is_listed.then(|| item.with(Effect::Other, detail, branch)));

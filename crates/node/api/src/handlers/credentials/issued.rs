@@ -1,4 +1,6 @@
-//! Finds the valid credentials that a caller holds or has issued, in all kinds of records.
+//! Finds the valid credentials that some callers hold or have issued, in all kinds of records.
+
+use std::collections::BTreeSet;
 
 use twinkeep_core::access_key::AccessKey;
 use twinkeep_core::access_point::ClientKey;
@@ -43,12 +45,15 @@ impl Found {
     }
 }
 
-/// Returns a caller's own credentials, and those that it issued to others.
+/// Returns the callers' own credentials, and those that they issued to others.
 pub(super) async fn credentials_of(
     control: &dyn ControlPlane,
-    caller: &CallerName,
+    callers: &BTreeSet<CallerName>,
     now_ms: UnixMs,
 ) -> Result<(Vec<Found>, Vec<Found>), Fault> {
+    let concerns = |holder: &CallerName, creator: Option<&CallerName>| {
+        callers.contains(holder) || creator.is_some_and(|creator| callers.contains(creator))
+    };
     let mut all = scan(control, Credential::PREFIX, |state, one: Credential| {
         let is_valid = one.revoked_ms.is_none();
         let Some(details) = one.details.filter(|it| is_valid && it.expires_ms > now_ms) else {
@@ -59,20 +64,19 @@ pub(super) async fn credentials_of(
             Some(first) => Credential::load(state, &first)?.and_then(|it| it.details?.created_by),
             None => details.created_by,
         };
-        let is_concerned = details.caller == *caller || creator.as_ref() == Some(caller);
+        let is_concerned = concerns(&details.caller, creator.as_ref());
         let id = AnyCredential::Recorded(one.id);
         Ok(is_concerned.then(|| Found::new(id, &details.caller, Some(details.expires_ms))))
     })
     .await?;
     let access_keys = scan(control, AccessKey::PREFIX, |_, key: AccessKey| {
-        let is_concerned =
-            key.revoked_ms.is_none() && [&key.caller, &key.created_by].contains(&caller);
+        let is_concerned = key.revoked_ms.is_none() && concerns(&key.caller, Some(&key.created_by));
         Ok(is_concerned.then(|| Found::new(AnyCredential::AccessKey(key.id), &key.caller, None)))
     });
     all.extend(access_keys.await?);
     let client_keys = scan(control, ClientKey::PREFIX, |_, key: ClientKey| {
         let (id, holder) = (AnyCredential::ClientKey(key.id), &key.access_point);
-        let is_concerned = key.not_after_ms > now_ms && [holder, &key.created_by].contains(&caller);
+        let is_concerned = key.not_after_ms > now_ms && concerns(holder, Some(&key.created_by));
         Ok(is_concerned.then(|| Found::new(id, holder, Some(key.not_after_ms))))
     });
     all.extend(client_keys.await?);
@@ -80,19 +84,22 @@ pub(super) async fn credentials_of(
     let secret_ids = scan(control, SecretId::PREFIX, |state, secret: SecretId| {
         let Some(role) = LoginRole::load(state, &secret.key.0)? else { return Ok(None) };
         let holder = &role.settings.caller;
-        let is_concerned = holder == caller || secret.created_by.as_ref() == Some(caller);
+        let is_concerned = concerns(holder, secret.created_by.as_ref());
         let id = AnyCredential::SecretId(secret.key);
         Ok(is_concerned.then(|| Found::new(id, holder, secret.expires_ms)))
     });
     all.extend(secret_ids.await?);
-    Ok(all.into_iter().partition(|found| found.shown.caller == caller.as_str()))
+    Ok(all
+        .into_iter()
+        .partition(|found| callers.iter().any(|it| found.shown.caller == it.as_str())))
 }
 
-async fn scan<R: Record>(
+/// Returns what `select` finds in all records with a prefix.
+pub(super) async fn scan<R: Record, T>(
     control: &dyn ControlPlane,
     prefix: &'static [u8],
-    select: impl Fn(&dyn Read, R) -> Result<Option<Found>, Fault>,
-) -> Result<Vec<Found>, Fault> {
+    select: impl Fn(&dyn Read, R) -> Result<Option<T>, Fault>,
+) -> Result<Vec<T>, Fault> {
     let (mut pages, mut found) = (Pages::new(prefix), Vec::new());
     loop {
         {

@@ -1,6 +1,7 @@
 //! Credentials: `twinkeep.v1.CredentialService`.
 
 mod agent_report;
+mod aliases;
 mod certificates;
 mod issued;
 mod jwt_issuers;

@@ -1,23 +1,25 @@
 //! OffboardCaller, ReinstateCaller and ListOffboardings (ADR 129).
 
 use twinkeep_core::credential::{
-    AnyCredential, CredentialChange, CredentialId, CredentialRefusal, JwtIssuers, Link, Offboarding,
+    AnyCredential, CredentialChange, CredentialId, CredentialRefusal, JwtIssuers, Offboarding,
 };
 use twinkeep_core::login::{Source, Via};
-use twinkeep_core::name::{CallerName, IssuerName};
+use twinkeep_core::name::CallerName;
 use twinkeep_core::outcome::Refusal;
 use twinkeep_core::people::Person;
 use twinkeep_core::record::{Binding, Record as _};
+use twinkeep_core::state::Read;
 use twinkeep_pipeline::change::Effect;
 use twinkeep_pipeline::error::{CallError, Invalid};
 use twinkeep_pipeline::limits::check;
 use twinkeep_pipeline::parse::field;
-use twinkeep_pipeline::parse::jwt::{SUBJECT_CHARS_MAX, subject_name};
+use twinkeep_pipeline::parse::jwt::{Aliases, SUBJECT_CHARS_MAX, subject_name};
 use twinkeep_pipeline::state::page::{self, Row};
 use twinkeep_pipeline::{AdmittedCall, Handle, Proof, operation as op};
 use twinkeep_proto::v1;
 
 use super::Credentials;
+use super::aliases::Subject;
 use super::issued::{Found, credentials_of};
 use crate::handlers::convert::durability;
 
@@ -26,20 +28,54 @@ const LISTED_MAX: usize = 1000;
 /// Most credentials that one command revokes.
 const REVOKED_MAX: usize = 64;
 
-type Subject = (IssuerName, String);
+enum Leaver {
+    Caller(CallerName),
+    Subject(Subject),
+}
 
-fn leaver(who: Option<&v1::Leaver>) -> Result<(CallerName, Option<Subject>), CallError> {
+fn leaver(who: Option<&v1::Leaver>) -> Result<Leaver, CallError> {
     let hint = "give a caller, or an issuer and a subject";
     let who = who.ok_or(Invalid::Missing { field: "who", hint })?;
     match [&who.caller, &who.issuer, &who.subject].map(String::is_empty) {
-        [false, true, true] => Ok((field::parse("caller", &who.caller)?, None)),
+        [false, true, true] => Ok(Leaver::Caller(field::parse("caller", &who.caller)?)),
         [true, false, false] => {
             let characters = who.subject.chars().count();
             check("subject", characters, SUBJECT_CHARS_MAX, "give its first 1,024 characters")?;
-            let issuer = field::parse("issuer", &who.issuer)?;
-            Ok((subject_name(&issuer, &who.subject), Some((issuer, who.subject.clone()))))
+            Ok(Leaver::Subject((field::parse("issuer", &who.issuer)?, who.subject.clone())))
         }
         _ => Err(Invalid::Text { field: "who", problem: hint.to_owned() }.into()),
+    }
+}
+
+impl Leaver {
+    const fn subject(&self) -> Option<&Subject> {
+        if let Self::Subject(subject) = self { Some(subject) } else { None }
+    }
+
+    /// Returns the name under which it is offboarded now.
+    fn name(&self, state: &dyn Read) -> Result<CallerName, CallError> {
+        let (name, subject) = match self {
+            Self::Caller(caller) => return Ok(caller.clone()),
+            Self::Subject(subject) => subject,
+        };
+        let issuer = JwtIssuers::load(state, &())?.and_then(|mut all| all.issuers.remove(name));
+        let missing = || Refusal::from(CredentialRefusal::NoIssuer(name.clone()));
+        Ok(subject_name(name, &issuer.ok_or_else(missing)?.0, subject))
+    }
+
+    /// Returns its record. That of a subject may have outlived the issuer, or the issuer's `iss`.
+    fn record(&self, state: &dyn Read) -> Result<Offboarding, CallError> {
+        if let Self::Subject(subject) = self {
+            let all = Offboarding::list(state, Offboarding::PREFIX, &[], usize::MAX)?;
+            let own = all.into_iter().filter(|one| one.subject.as_ref() == Some(subject));
+            if let Some(record) = own.min_by_key(|one| one.reinstated_ms) {
+                return Ok(record);
+            }
+        }
+        let name = self.name(state)?;
+        let who = if self.subject().is_some() { "that subject".into() } else { name.to_string() };
+        let missing = Refusal::from(CredentialRefusal::NotOffboarded(who));
+        Ok(Offboarding::load(state, &name)?.ok_or(missing)?)
     }
 }
 
@@ -79,41 +115,45 @@ fn stored_credential(call: &AdmittedCall) -> Option<AnyCredential> {
 }
 
 impl Credentials {
-    /// Refuses a name that may be mistyped, and a call that would block itself.
+    /// Refuses a name that may be mistyped or may not reach all of the person's JWTs, and a call
+    /// that would block itself.
     async fn check_leaver(
         &self,
         call: &AdmittedCall,
         request: &v1::OffboardCallerRequest,
         (name, subject): (&CallerName, Option<&Subject>),
+        aliases: &Aliases,
     ) -> Result<(), CallError> {
-        self.changes.still_allowed(call).await?;
+        if aliases.callers.is_empty() && request.revoke_issued {
+            let hint = "no caller of this subject is known, and credentials name the caller that \
+                        issued them, so offboard that caller";
+            return Err(Invalid::Both { one: "subject", other: "revoke_issued", hint }.into());
+        }
         let (control, now_ms) = (self.changes.control(), self.ports.clock.unix_ms());
-        let (own, issued) = credentials_of(control, name, now_ms).await?;
+        let (own, issued) = credentials_of(control, &aliases.callers, now_ms).await?;
         let (used, mut revoked) = (stored_credential(call), Vec::from_iter(&own));
         revoked.extend(issued.iter().filter(|_| request.revoke_issued));
-        if call.is_known_as(name) || revoked.iter().any(|one| Some(&one.id) == used.as_ref()) {
+        if aliases.callers.union(&aliases.subjects).any(|name| call.is_known_as(name))
+            || revoked.iter().any(|one| Some(&one.id) == used.as_ref())
+        {
             return Err(CallError::OwnLockout(
                 "it would block or revoke the credential of this call; ask another admin, or \
                  issue yourself a new credential first",
             ));
         }
+        let accepts_unknown = request.unknown || Offboarding::blocks(&*control.view(), name)?;
+        self.check_reach((name, subject), aliases, accepts_unknown).await?;
         let view = control.view();
-        let refusal = match subject {
-            _ if Offboarding::load(&*view, name)?.is_some() => return Ok(()),
-            Some((issuer, _)) => {
-                let all = JwtIssuers::load(&*view, &())?;
-                let exists = all.is_some_and(|all| all.issuers.contains_key(issuer));
-                (!exists).then(|| CredentialRefusal::NoIssuer(issuer.clone()))
-            }
-            None => {
-                let is_known = request.unknown
-                    || !(own.is_empty() && issued.is_empty())
-                    || Binding::load(&*view, name)?.is_some()
-                    || Person::load(&*view, name)?.is_some();
-                (!is_known).then(|| CredentialRefusal::UnknownCaller(name.clone()))
-            }
-        };
-        refusal.map_or(Ok(()), |refusal| Err(Refusal::from(refusal).into()))
+        let is_known = request.unknown
+            || subject.is_some()
+            || !(own.is_empty() && issued.is_empty())
+            || Offboarding::load(&*view, name)?.is_some()
+            || Binding::load(&*view, name)?.is_some()
+            || Person::load(&*view, name)?.is_some();
+        if !is_known {
+            return Err(Refusal::from(CredentialRefusal::UnknownCaller(name.clone())).into());
+        }
+        Ok(())
     }
 }
 
@@ -124,19 +164,21 @@ impl Handle<op::OffboardCaller> for Credentials {
         request: &v1::OffboardCallerRequest,
     ) -> Result<v1::OffboardCallerResponse, CallError> {
         call.on_cluster()?;
-        let (name, subject) = leaver(request.who.as_ref())?;
-        if subject.is_some() && request.revoke_issued {
-            let hint = "credentials name the caller that issued them, so offboard that caller";
-            return Err(Invalid::Both { one: "subject", other: "revoke_issued", hint }.into());
-        }
-        Box::pin(self.check_leaver(call, request, (&name, subject.as_ref()))).await?;
-        let command = CredentialChange::Offboard(name.clone(), subject).into();
+        let leaver = leaver(request.who.as_ref())?;
+        self.changes.still_allowed(call).await?;
+        let name = leaver.name(&*self.changes.control().view())?;
+        let subject = leaver.subject();
+        let aliases = Box::pin(self.aliases(&name, subject)).await?;
+        Box::pin(self.check_leaver(call, request, (&name, subject), &aliases)).await?;
+        let mut others = Vec::from_iter(aliases.callers.union(&aliases.subjects).cloned());
+        others.retain(|other| *other != name);
+        let command = CredentialChange::Offboard(name.clone(), subject.cloned(), others).into();
         let (_, mut reached) = self.changes.propose(call, None, command).await?.applied()?;
         // Only once no node lets the caller issue more.
         let mut effect = self.changes.everywhere_for_all_keys(call, reached).await?;
         let (control, now_ms) = (self.changes.control(), self.ports.clock.unix_ms());
         control.wait_applied(reached.index, call.deadline()).await?;
-        let (own, issued) = Box::pin(credentials_of(control, &name, now_ms)).await?;
+        let (own, issued) = Box::pin(credentials_of(control, &aliases.callers, now_ms)).await?;
 
         let revoked_issued = if request.revoke_issued { issued.len() } else { 0 };
         let ids = own.iter().chain(&issued[..revoked_issued]).map(|found| found.id.clone());
@@ -173,12 +215,10 @@ impl Handle<op::ReinstateCaller> for Credentials {
         request: &v1::ReinstateCallerRequest,
     ) -> Result<v1::ReinstateCallerResponse, CallError> {
         call.on_cluster()?;
-        let (name, subject) = leaver(request.who.as_ref())?;
+        let leaver = leaver(request.who.as_ref())?;
         let command = || {
-            let record = Offboarding::load(&*self.changes.control().view(), &name)?;
-            let who = if subject.is_some() { "that subject".into() } else { name.to_string() };
-            let record = record.ok_or(Refusal::from(CredentialRefusal::NotOffboarded(who)))?;
-            Ok(CredentialChange::Reinstate(name.clone(), record.at_ms).into())
+            let record = leaver.record(&*self.changes.control().view())?;
+            Ok(CredentialChange::Reinstate(record.name, record.at_ms).into())
         };
         let (_, reached) = self.changes.propose_on_latest(call, None, &command).await?;
         Ok(v1::ReinstateCallerResponse {
@@ -199,8 +239,7 @@ impl Handle<op::ListOffboardings> for Credentials {
         let after = field::optional("page_token", &request.page_token)?;
         call.on_cluster()?;
         let row = |record: &Offboarding| {
-            let is_listed =
-                record.reinstated_ms.is_none() && !matches!(record.link, Link::Caller(_));
+            let is_listed = record.reinstated_ms.is_none() && record.is_listed();
             let current = is_listed.then(|| shown(record));
             (record.name.clone(), current.map_or(Row::Excluded, Row::Shown))
         };

@@ -107,7 +107,8 @@ impl KeySet {
     }
 
     /// Tells whether both sets have the same public key, under any id and in any spelling.
-    pub(crate) fn shares_key_with(&self, other: &Self) -> bool {
+    #[must_use]
+    pub fn shares_key_with(&self, other: &Self) -> bool {
         fn material(one: &Key) -> &[u8] {
             match one.key.kind() {
                 DecodingKeyKind::SecretOrDer(bytes) => bytes,
