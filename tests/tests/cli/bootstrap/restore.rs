@@ -103,6 +103,29 @@ fn one_command_restores_a_host_at_a_new_address() -> anyhow::Result<()> {
 }
 
 #[test]
+fn restore_names_no_offboarded_caller_as_its_admin() -> anyhow::Result<()> {
+    if !in_private_network(&[])? {
+        return Ok(());
+    }
+    let shell = Workstation::new()?;
+    let _nodes = Nodes(&shell);
+    old_host(&shell)?;
+    shell.succeeds(
+        "twinkeep access grant heir --role ADMIN --cluster-wide
+         twinkeep access issue-certificate heir --ttl 30d --out heir
+         twinkeep --config heir/heir.toml access offboard admin",
+    )?;
+    until_backed_up(&shell, "twinkeep --config heir/heir.toml")?;
+    shell.succeeds(&format!("{KILL}; rm -r .config"))?;
+    let restore =
+        format!("{SETUP} --volume my-new --restore saved --backup $PWD/backup --address 127.0.1.2");
+    shell.exits(&restore, 0, &["is ready at 127.0.1.2"])?;
+    shell.exits("twinkeep whoami", 0, &["admin-"])?;
+    let old = "twinkeep --endpoint 127.0.1.2:7100 --config saved/cluster/admin/admin.toml whoami";
+    shell.exits(old, 3, &[]).map(drop)
+}
+
+#[test]
 fn later_run_neither_changes_nor_skips_a_restore() -> anyhow::Result<()> {
     if !in_private_network(&[])? {
         return Ok(());

@@ -52,10 +52,11 @@ pub(in super::super) async fn retire(
     Ok(fs::remove_dir_all(&files.folder)?)
 }
 
-/// Returns the `usual` name if it still has the role, or else a new name with that role. Granting a
-/// revoked role again would give it to every credential of the name, including a stolen one.
+/// Returns the `usual` name if it can still use the role, or else a new name with that role.
+/// Granting a revoked role again, or reinstating the name, would give the role to every credential
+/// of the name, including a stolen one.
 async fn caller_with(admin: &Client, usual: &str, role: Role) -> anyhow::Result<String> {
-    if has_role(admin, usual, role).await? {
+    if has_role(admin, usual, role).await? && !is_offboarded(admin, usual).await {
         return Ok(usual.to_owned());
     }
     // The restore's admin has a random suffix.
@@ -63,7 +64,7 @@ async fn caller_with(admin: &Client, usual: &str, role: Role) -> anyhow::Result<
     let caller = format!("{usual}-{}", own.rsplit('-').next().unwrap_or_default());
     if !has_role(admin, &caller, role).await? {
         let name = role.as_str_name().trim_start_matches("ROLE_");
-        say!("the caller {usual} lacks the role {name}; creating {caller} with only that role");
+        say!("the caller {usual} cannot act as {name}; creating {caller} with only that role");
         let (caller, grants) = (caller.clone(), vec![grant(role)]);
         admin.grant_roles(v1::GrantRolesRequest { caller, grants, ..Default::default() }).await?;
     }
@@ -74,6 +75,13 @@ async fn has_role(admin: &Client, caller: &str, role: Role) -> anyhow::Result<bo
     let request = v1::ListRoleBindingsRequest { caller: caller.to_owned(), ..Default::default() };
     let bindings = admin.list_role_bindings(request).await?.bindings;
     Ok(bindings.iter().any(|one| one.caller == caller && one.grants.contains(&grant(role))))
+}
+
+/// Nodes of release 0.5.0 lack this call. After any failure, the cluster still refuses to issue a
+/// certificate to an offboarded caller.
+async fn is_offboarded(admin: &Client, caller: &str) -> bool {
+    let all = admin.all_offboardings(Default::default()).await.unwrap_or_default();
+    all.into_iter().filter_map(|one| one.who).any(|who| who.caller == caller)
 }
 
 fn grant(role: Role) -> v1::Grant {
