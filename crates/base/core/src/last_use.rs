@@ -6,7 +6,8 @@
 
 use std::collections::BTreeMap;
 
-use crate::clock::{DAY_MS, UnixMs, Utc};
+use crate::clock::{self, DAY_MS, UnixMs, Utc};
+use crate::credential::CredentialSweep;
 use crate::id::{Incarnation, InstanceId, KeyId, KeyVersionNumber, NodeId};
 use crate::lifecycle::LastUsed;
 use crate::login::{SecretId, SecretKey};
@@ -242,14 +243,33 @@ pub enum Gap {
     Removed(NodeId, UnixMs),
     /// The cluster was restored or recovered before this time.
     Restored(UnixMs),
+    /// The replicated clock jumped ahead to this time. Nothing could be used in the time that it
+    /// skipped, so everything looks idle.
+    ClockStep(UnixMs),
 }
 
 impl Gap {
+    /// Ends every stored gap by the time to which the clock is set back.
+    ///
+    /// # Errors
+    /// [`Fault`] when the store fails or a row is damaged.
+    pub fn rewind_all(state: &mut dyn Write, to_ms: UnixMs) -> Result<(), Fault> {
+        if let Some(sweep) = CredentialSweep::load(&*state, &())? {
+            CredentialSweep { stepped_ms: sweep.stepped_ms.min(to_ms), ..sweep }.store(state);
+        }
+        if let Some(mut all) = Collections::load(&*state, &())? {
+            all.lost = all.lost.map(|(node, at_ms)| (node, at_ms.min(to_ms)));
+            all.restored_ms = all.restored_ms.map(|at_ms| at_ms.min(to_ms));
+            all.store(state);
+        }
+        Ok(())
+    }
+
     /// Returns the latest time of a use that may be missing.
     const fn until_ms(&self) -> UnixMs {
         match self {
             Self::OldVersion | Self::NotCollected | Self::Silent(_) => UnixMs::MAX,
-            Self::Lost(_, at_ms) => *at_ms,
+            Self::Lost(_, at_ms) | Self::ClockStep(at_ms) => *at_ms,
             Self::Removed(_, at_ms) | Self::Restored(at_ms) => at_ms.saturating_add(SERVING_MAX_MS),
         }
     }
@@ -276,7 +296,8 @@ pub struct Coverage {
 }
 
 impl Coverage {
-    /// Reads the coverage up to the start of a collection. Read last uses after this.
+    /// Reads the coverage up to the start of a collection. Read last uses after this, and the
+    /// replicated clock from the same view.
     ///
     /// # Errors
     /// [`Fault`] when the store fails or a row is damaged.
@@ -291,6 +312,11 @@ impl Coverage {
         }
         let mut gaps = Vec::from_iter(all.lost.map(|(node, at_ms)| Gap::Lost(node, at_ms)));
         gaps.extend(all.restored_ms.map(Gap::Restored));
+        let stepped_ms = CredentialSweep::load(state, &())?.map_or(0, |sweep| sweep.stepped_ms);
+        // A later time is of a jump that was corrected before cluster version 27.
+        if (1..=clock::now_ms(state)?).contains(&stepped_ms) {
+            gaps.push(Gap::ClockStep(stepped_ms));
+        }
         let mut silent = Vec::new();
         for node in NodeRecord::all(state)?.iter().filter(|node| node.role == NodeRole::Data) {
             if node.standing == Standing::Removed {
@@ -343,6 +369,7 @@ impl Coverage {
             Gap::Restored(at_ms) => {
                 format!("the cluster was restored or recovered at {}", Utc(*at_ms))
             }
+            Gap::ClockStep(_) => "the clock jumped, or the cluster was down for over a day".into(),
         };
         Some(match gap.until_ms() {
             UnixMs::MAX => cause,

@@ -204,7 +204,8 @@ pub struct CredentialSweep {
     /// The row of the index by caller where the next tick starts; empty for the first.
     #[cbor(n(0), with = "minicbor::bytes")]
     pub next: Vec<u8>,
-    /// Where the replicated clock last jumped to; 0 if it never did.
+    /// Where the replicated clock last jumped to; 0 if it never did. Last uses are unknown up to
+    /// that time.
     #[n(1)]
     pub stepped_ms: UnixMs,
 }

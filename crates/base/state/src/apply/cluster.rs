@@ -3,6 +3,7 @@
 use twinkeep_core::audit;
 use twinkeep_core::clock::{CLOCK_ROW, UnixMs};
 use twinkeep_core::id::Revision;
+use twinkeep_core::last_use::{Gap, is_tracked};
 use twinkeep_core::lifecycle::{DAY_MS, Hold, HoldCause, RotationRewind};
 use twinkeep_core::outcome::{Applied, Refusal};
 use twinkeep_core::rate_limit::{RateLimits, RateLimitsRecord};
@@ -95,6 +96,9 @@ impl Apply<'_> {
         self.state.put(Table::Cluster, CLOCK_ROW, unix_ms.to_be_bytes().to_vec());
         self.start_rewind(unix_ms, cluster)?;
         self.void_requests()?;
+        if is_tracked(cluster.version) {
+            Gap::rewind_all(self.state, unix_ms)?;
+        }
         // Revocations are reported as pending until the grace period after each removal has passed.
         for node in NodeRecord::all(self.state)? {
             if node.removed_ms.is_some_and(|removed_ms| removed_ms > unix_ms) {

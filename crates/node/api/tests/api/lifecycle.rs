@@ -19,7 +19,7 @@ fn record(node: &TestNode, key_id: &str) -> KeyRecord {
 }
 
 /// Advances the replicated clock in one step.
-fn step(node: &TestNode, ms: u64) {
+pub(crate) fn step(node: &TestNode, ms: u64) {
     let unix_ms = now_ms(&*node.control.view()).unwrap() + ms;
     node.control.apply(None, Command::Clock { unix_ms });
 }

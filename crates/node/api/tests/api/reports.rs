@@ -55,9 +55,14 @@ async fn start() -> Json {
     node
 }
 
-fn pass_days(node: &Json, days: u64) {
+/// Advances both clocks in one step.
+fn step_days(node: &Json, days: u64) {
     node.clock.advance(Duration::from_secs(days * 86_400));
     node.control.apply(None, Command::Clock { unix_ms: node.clock.unix_ms() });
+}
+
+fn pass_days(node: &Json, days: u64) {
+    (0..days).for_each(|_| step_days(node, 1));
 }
 
 /// Does what the node's job does every few seconds.
@@ -184,12 +189,15 @@ async fn use_that_may_be_missing_makes_a_key_unknown_until_the_period_has_passed
     node.control.begin_incarnation();
     expect_gap("restored").await;
 
+    step_days(&node, 8);
+    expect_gap("jumped").await;
+
     let set_version = |number| {
         let cluster = ClusterRecord::load(&*node.control.view(), &()).unwrap().unwrap();
         let version = ClusterVersion(number);
         node.control.write(|state| ClusterRecord { version, ..cluster }.store(state));
         // An entry makes the caches read the record again.
-        pass_days(&node, 0);
+        step_days(&node, 0);
     };
     set_version(26);
     run_job(&node).await;

@@ -1,14 +1,18 @@
 //! Disabling and destroying key versions, and default rotation periods.
 
+use std::time::Duration;
+
 use serde_json::{Value, json};
+use twinkeep_core::clock::{DAY_MS, now_ms};
 use twinkeep_core::id::{KeyId, KeyVersionNumber, NodeId};
 use twinkeep_core::lifecycle::Retired;
 use twinkeep_core::record::{KeyRecord, Record as _};
 use twinkeep_core::secret::VersionUse;
 use twinkeep_pipeline::ports::ControlPlane as _;
 use twinkeep_proto::v1::KeySpec;
+use twinkeep_state::command::Command;
 
-use crate::lifecycle::pass_days;
+use crate::lifecycle::{pass_days, step};
 use crate::node::{Json, base64};
 use crate::time::until_value;
 
@@ -77,6 +81,40 @@ async fn version_whose_use_a_restore_may_have_lost_is_refused() {
     node.control.begin_incarnation();
     node.fails(ADMIN, "DisableKeyVersion", version(key, 1), "IN_USE", "may have been used").await;
     node.ok(ADMIN, "DisableKeyVersion", forced(key, 1)).await;
+}
+
+/// Nothing is scheduled at the jump, so no hold stops the rule.
+#[tokio::test(start_paused = true)]
+async fn rule_counts_a_versions_idle_time_from_the_last_clock_jump() {
+    let node = &Json::start().await;
+    start_jobs(node);
+    let (key, _) = &rotated_key(node).await;
+    node.ok(ADMIN, "SetKeyRetirementRule", json!({"keyId": key, "rule": {"afterDays": 5}})).await;
+    node.fails(ADMIN, "DisableKeyVersion", version(key, 1), "IN_USE", "was last used").await;
+    step(node, 40 * DAY_MS);
+    // The paused clock advances only while the job is idle.
+    tokio::time::sleep(Duration::from_secs(10)).await;
+    assert_eq!(state(node, key, 1), None);
+    pass_days(node, 6);
+    until_value(|| state(node, key, 1), |state| *state == Some(Retired::Disabled)).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn version_is_refused_after_a_clock_jump_until_30_days_after_the_correction() {
+    let node = &Json::start().await;
+    let (key, _) = &rotated_key(node).await;
+    let refused = async |words: &str| {
+        node.fails(ADMIN, "DisableKeyVersion", version(key, 1), "IN_USE", words).await;
+    };
+    refused("was last used").await;
+    let unix_ms = now_ms(&*node.control.view()).unwrap() + 40 * DAY_MS;
+    step(node, 365 * DAY_MS);
+    refused("jumped").await;
+    let expected_ms = now_ms(&*node.control.view()).unwrap();
+    node.control.apply(None, Command::SetClock { unix_ms, expected_ms });
+    refused("jumped").await;
+    pass_days(node, 31);
+    node.ok(ADMIN, "DisableKeyVersion", version(key, 1)).await;
 }
 
 #[tokio::test(start_paused = true)]

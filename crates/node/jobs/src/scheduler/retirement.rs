@@ -5,7 +5,6 @@ use twinkeep_api::maintenance::{AgedVersions, collect_uses, propose, random_id};
 use twinkeep_audit::call::ATTEMPTED;
 use twinkeep_core::clock::now_ms;
 use twinkeep_core::id::{KeyId, KeyVersionNumber, RequestId};
-use twinkeep_core::last_use::Coverage;
 use twinkeep_core::lifecycle::{
     Hold, LifecycleChange, LifecycleEdit, Retire, Retired, Task, VersionChange,
 };
@@ -38,11 +37,11 @@ impl Scheduler {
                 continue;
             }
             last_ms = now;
-            let (mut after, mut coverage) = (None, None);
+            let (mut after, mut collection) = (None, None);
             while let Some(page) = self.next_due(task, after.as_ref()) {
                 after = page.last().copied();
                 for due in page {
-                    match Box::pin(self.apply_rule(due.key, &mut coverage)).await {
+                    match Box::pin(self.apply_rule(due.key, &mut collection)).await {
                         Ok(has_retired) => done.increment(has_retired.into()),
                         Err(CallError::Refused(_) | CallError::Control(_)) => {}
                         Err(error) => {
@@ -56,20 +55,16 @@ impl Scheduler {
         }
     }
 
-    /// Tells whether any version was retired. The first key that needs `coverage` collects it.
-    async fn apply_rule(
-        &self,
-        id: KeyId,
-        coverage: &mut Option<Coverage>,
-    ) -> Result<bool, CallError> {
+    /// Tells whether any version was retired. The first key that needs a `collection` starts it.
+    async fn apply_rule(&self, id: KeyId, collection: &mut Option<u64>) -> Result<bool, CallError> {
         let control = &self.ports.control;
         let Some(key) = KeyRecord::load(&*control.view(), &id)? else { return Ok(false) };
         let Some(aged) = AgedVersions::of(&*control.view(), &key)? else { return Ok(false) };
-        let coverage = match coverage {
-            Some(coverage) => coverage,
-            None => coverage.insert(collect_uses(&self.ports, &self.caches).await?),
+        let collection = match *collection {
+            Some(started) => started,
+            None => *collection.insert(collect_uses(&self.ports, &self.caches).await?.collection),
         };
-        let unused = aged.unused(&*control.view(), coverage)?;
+        let unused = aged.unused(&*control.view(), collection)?;
         let numbers: Vec<_> = unused.iter().take(VERSIONS_MAX).map(|one| one.number).collect();
         if numbers.is_empty() {
             return Ok(false);

@@ -30,8 +30,9 @@ pub(crate) async fn check_unused(
     if versions.is_empty() {
         return Ok(());
     }
-    let coverage = collect_uses(ports, caches).await?;
+    let collection = collect_uses(ports, caches).await?.collection;
     let view = ports.control.view();
+    let coverage = Coverage::read(&*view, collection)?;
     let since_ms = days_before(now_ms(&*view)?, UNUSED_DAYS);
     for version in versions {
         let (key, number) = (version.key, version.number);
@@ -58,7 +59,7 @@ pub(crate) async fn check_unused(
 /// The versions that a key's rule retires, unless they turn out to have been used.
 pub struct AgedVersions {
     versions: Vec<KeyVersionRecord>,
-    since_ms: UnixMs,
+    unused_days: u32,
 }
 
 impl AgedVersions {
@@ -67,7 +68,8 @@ impl AgedVersions {
         let (lifecycle, now) = (&key.lifecycle, now_ms(state)?);
         let Some(rule) = lifecycle.retirement.rule else { return Ok(None) };
         let aged_ms = days_before(now, rule.after_days);
-        let since_ms = days_before(now, rule.after_days.min(UNUSED_DAYS));
+        let unused_days = rule.after_days.min(UNUSED_DAYS);
+        let since_ms = days_before(now, unused_days);
         let all = KeyVersionRecord::list(state, key.id.as_bytes(), &[], usize::MAX)?;
         let mut versions = Vec::new();
         for (version, successor) in all.iter().zip(all.iter().skip(1)) {
@@ -82,18 +84,17 @@ impl AgedVersions {
                 versions.push(version.clone());
             }
         }
-        Ok((!versions.is_empty()).then_some(Self { versions, since_ms }))
+        Ok((!versions.is_empty()).then_some(Self { versions, unused_days }))
     }
 
-    /// Returns those that are known to be unused.
-    pub fn unused(
-        self,
-        state: &dyn Read,
-        coverage: &Coverage,
-    ) -> Result<Vec<KeyVersionRecord>, Fault> {
+    /// Returns those that are known to be unused as of a collection.
+    pub fn unused(self, state: &dyn Read, collection: u64) -> Result<Vec<KeyVersionRecord>, Fault> {
+        // Both from this view: the clock may have jumped, or been set back, since the collection.
+        let coverage = Coverage::read(state, collection)?;
+        let since_ms = days_before(now_ms(state)?, self.unused_days);
         let mut unused = Vec::new();
         for version in self.versions {
-            if usage(state, coverage, &version, self.since_ms)? == Usage::Unused {
+            if usage(state, &coverage, &version, since_ms)? == Usage::Unused {
                 unused.push(version);
             }
         }
