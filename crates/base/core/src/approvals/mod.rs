@@ -13,7 +13,7 @@ mod used;
 
 pub use self::change::{ApprovalChange, ApprovalRefusal, Guard};
 pub use self::former_admin::FormerAdmin;
-pub use self::plan::{Plan, Step};
+pub use self::plan::{Plan, Setting, Step};
 pub use self::request::{Quorums, Request};
 pub use self::rule::{Approver, ChangeClass, Rule, RuleIndex};
 pub use self::statement::{GatedCall, Generation, Statement};

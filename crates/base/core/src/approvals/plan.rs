@@ -23,6 +23,41 @@ pub struct Step {
     pub created: Option<String>,
 }
 
+/// A part of the cluster's configuration that calls change without naming it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Setting {
+    /// The audit retention, and the whole cluster's audit delivery.
+    Audit,
+    /// The snapshot schedule.
+    Backup,
+    /// The CAs.
+    Cas,
+    /// The seal by an HSM.
+    HsmSeal,
+    /// The rate limits.
+    RateLimits,
+    /// The region's name.
+    Region,
+    /// The timing profile.
+    TimingProfile,
+}
+
+impl Setting {
+    /// Returns the text that stands for the setting in [`Plan::names`].
+    #[must_use]
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Audit => "the audit settings",
+            Self::Backup => "the snapshot schedule",
+            Self::Cas => "the cas",
+            Self::HsmSeal => "the hsm seal",
+            Self::RateLimits => "the rate limits",
+            Self::Region => "the region",
+            Self::TimingProfile => "the timing profile",
+        }
+    }
+}
+
 /// The progress of a request for several calls. Row of the cluster table: `approval-plan/`, the
 /// request's id.
 #[derive(Clone, Debug, PartialEq, Eq, minicbor::Encode, minicbor::Decode)]
@@ -33,7 +68,8 @@ pub struct Plan {
     /// Its calls. They are numbered from 1.
     #[n(1)]
     pub steps: Vec<Step>,
-    /// The ids and names in its calls, in lower case. Another change to one of them voids it.
+    /// The ids, names and [`Setting`]s in its calls, in lower case. Another change to one of them
+    /// voids it.
     #[n(2)]
     pub names: BTreeSet<String>,
     /// The callers that had a login role when it was proposed, or get one from it.

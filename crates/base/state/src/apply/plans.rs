@@ -1,11 +1,16 @@
 //! Spends the steps of approved plans, and voids a plan that another change has overtaken.
 
 use twinkeep_core::access_point::AccessPointEdit;
-use twinkeep_core::approvals::{ApprovalRefusal, Plan, Request};
+use twinkeep_core::approvals::{ApprovalRefusal, Plan, Request, Setting};
+use twinkeep_core::audit::AuditChange;
 use twinkeep_core::credential::CredentialChange;
+use twinkeep_core::external::ExternalChange;
+use twinkeep_core::hsm::HsmChange;
 use twinkeep_core::id::{ApprovalId, InstanceId};
+use twinkeep_core::instance::InstanceChange;
 use twinkeep_core::lifecycle::LifecycleChange;
 use twinkeep_core::login::LoginChange;
+use twinkeep_core::network::NetworkEdit;
 use twinkeep_core::outcome::Applied;
 use twinkeep_core::policy::Target;
 use twinkeep_core::record::Record;
@@ -99,9 +104,11 @@ impl Apply<'_> {
 /// Returns the name of what a command changes, and the scope in which the name is unique.
 fn changed(command: &Command) -> Option<(String, InstanceId)> {
     let everywhere = |name: &dyn ToString| Some((name.to_string(), InstanceId::CLUSTER));
+    let setting = |one: Setting| everywhere(&one.name());
     match command {
         Command::Binding(change) => everywhere(&change.caller),
-        Command::MoveKey { key, .. } => everywhere(key),
+        Command::SetBinding { caller, .. } => everywhere(caller),
+        Command::MoveKey { key, .. } | Command::DescribeKey { key, .. } => everywhere(key),
         Command::Lifecycle(change) => match &**change {
             LifecycleChange::Edit { key, .. } => everywhere(key),
             _ => None,
@@ -139,6 +146,69 @@ fn changed(command: &Command) -> Option<(String, InstanceId)> {
             CredentialChange::Offboard(caller, ..) => everywhere(caller),
             _ => None,
         },
-        _ => None,
+        Command::Instance(change) => match &**change {
+            InstanceChange::Edit { instance, .. } => everywhere(instance),
+            InstanceChange::Create { .. } => None,
+        },
+        Command::External(change) => match &**change {
+            ExternalChange::Edit { instance, .. } => everywhere(instance),
+            ExternalChange::AddKey(..) => None,
+        },
+        Command::Hsm(change) => match &**change {
+            HsmChange::Move { instance, .. }
+            | HsmChange::Connected { instance, .. }
+            | HsmChange::Assign { instance, .. } => everywhere(instance),
+            HsmChange::SetSeal { .. } => setting(Setting::HsmSeal),
+            _ => None,
+        },
+        Command::Network { edit, .. } => match &**edit {
+            NetworkEdit::SetRegion(_) => setting(Setting::Region),
+            NetworkEdit::CreateVpc(vpc, _)
+            | NetworkEdit::UpdateVpc { vpc, .. }
+            | NetworkEdit::DeleteVpc(vpc) => everywhere(vpc),
+            NetworkEdit::CreateVswitch(_, name, _) | NetworkEdit::DeleteVswitch(name) => {
+                everywhere(name)
+            }
+            NetworkEdit::Service(name, _) => everywhere(name),
+        },
+        Command::Audit(change) => match &**change {
+            AuditChange::Edit { edit, .. } | AuditChange::EditScope { edit, .. } => {
+                match edit.scope().filter(|scope| *scope != InstanceId::CLUSTER) {
+                    Some(instance) => everywhere(&instance),
+                    None => setting(Setting::Audit),
+                }
+            }
+            AuditChange::Drained(..) => None,
+        },
+        // The results of snapshots have no actor, and so void nothing.
+        Command::Backup(_) => setting(Setting::Backup),
+        Command::Ca(_) => setting(Setting::Cas),
+        Command::SetRateLimits { .. } => setting(Setting::RateLimits),
+        Command::SetTimingProfile { .. } => setting(Setting::TimingProfile),
+        // No planned call can overwrite these.
+        Command::Genesis(_)
+        | Command::Clock { .. }
+        | Command::SetClock { .. }
+        | Command::CreateInstance(_)
+        | Command::CreateKey(_)
+        | Command::RotateKey { .. }
+        | Command::AccessKey(_)
+        | Command::Approval(_)
+        | Command::Root(_)
+        | Command::AdmitNode { .. }
+        | Command::JoinNode { .. }
+        | Command::RenameNode { .. }
+        | Command::MoveNodes { .. }
+        | Command::SetStandings { .. }
+        | Command::ApproveMembership { .. }
+        | Command::RaiseVersion { .. }
+        | Command::ZoneDurable { .. }
+        | Command::SetReplicationMode { .. }
+        | Command::SetLeadership { .. }
+        | Command::ForgetGrace { .. }
+        | Command::RecordPeople(_)
+        | Command::Uses(_)
+        | Command::LogShipped(_)
+        | Command::RestoreRecorded { .. } => None,
     }
 }

@@ -11,9 +11,9 @@ use crate::node::{MAIN, OTHER, on_instance};
 
 type Call = (&'static str, Value);
 
-fn plan(calls: &[Call]) -> Value {
+fn plan(calls: &[(&str, Value)]) -> Value {
     let pool = DescriptorPool::decode(twinkeep_proto::FILE_DESCRIPTOR_SET).unwrap();
-    let planned = |(rpc, body): &Call| {
+    let planned = |(rpc, body): &(&str, Value)| {
         let kind = pool.get_message_by_name(&format!("twinkeep.v1.{rpc}Request")).unwrap();
         let mut body = body.clone();
         // As `Json::call` does.
@@ -26,12 +26,12 @@ fn plan(calls: &[Call]) -> Value {
     json!({"calls": Vec::from_iter(calls.iter().map(planned))})
 }
 
-async fn propose(node: &Json, calls: &[Call]) -> String {
+async fn propose(node: &Json, calls: &[(&str, Value)]) -> String {
     let proposed = node.ok(OWNER, "ProposePlan", plan(calls)).await;
     proposed["approval"]["approvalId"].as_str().unwrap().to_owned()
 }
 
-async fn approved(node: &Json, calls: &[Call]) -> String {
+async fn approved(node: &Json, calls: &[(&str, Value)]) -> String {
     let id = propose(node, calls).await;
     approve(node, &id).await;
     id
@@ -265,4 +265,71 @@ async fn plan_ends_when_an_access_point_or_its_part_is_redefined() {
         with_approval(node, rpc, body).await;
         assert_ne!(gated(node, OWNER, deletion, &name).await, id, "{rpc}");
     }
+}
+
+#[tokio::test]
+async fn plan_ends_when_another_caller_changes_its_instance_network_or_setting() {
+    let (node, buckets) = &crate::audit_buckets::start().await;
+    for caller in [OWNER, "second"] {
+        node.bind(caller, &ROLES.map(|role| Grant { role, scope: Scope::Cluster }));
+    }
+    let (main, key) = (MAIN.to_string(), node.key(KeySpec::Aes256).await.key_id);
+    enable(node, "").await;
+    let bucket = |name: &str| format!("file://{}/{name}", buckets.path().display());
+    let endpoints =
+        json!([{"zone": "a", "endpoint": "a.invalid"}, {"zone": "b", "endpoint": "b.invalid"}]);
+    // Each row has the planned call, and then the other caller's.
+    let rows = json!([
+        [
+            ["UpdateKeyDescription", {"keyId": key, "description": "a"}],
+            ["UpdateKeyDescription", {"keyId": key, "description": "b"}],
+        ],
+        [
+            ["SetInstanceGracePeriod", {"instanceId": main, "whenStale": {"graceS": 600}}],
+            ["SetInstanceGracePeriod", {"instanceId": main, "whenStale": {"graceS": 60}}],
+        ],
+        [
+            ["SetXksProxy", {"instanceId": main}],
+            ["SetXksProxy", {"instanceId": main, "enabled": true}],
+        ],
+        [
+            ["DisableAuditDelivery", {"instanceId": main}],
+            ["EnableAuditDelivery", {"instanceId": main, "bucket": bucket("main")}],
+        ],
+        [
+            ["DisableAuditDelivery", {"wholeCluster": true}],
+            ["EnableAuditDelivery", {"wholeCluster": true, "bucket": bucket("all")}],
+        ],
+        [["SetAuditRetention", {"maxAgeS": 3600}], ["SetAuditRetention", {"maxAgeS": 86_400}]],
+        [["DisableSnapshotSchedule", {}], ["SetSnapshotSchedule", {"bucket": bucket("backup")}]],
+        [["SetRegion", {"region": "us"}], ["SetRegion", {"region": "eu"}]],
+        [["DeleteVpc", {"vpc": "v"}], ["CreateVpc", {"vpc": "v", "cidrs": ["10.0.0.0/8"]}]],
+        [["DeleteVpc", {"vpc": "v"}], ["UpdateVpc", {"vpc": "v", "addCidrs": ["fd00::/8"]}]],
+        [
+            ["DeleteVswitch", {"vswitch": "s"}],
+            ["CreateVswitch", {"vswitch": "s", "vpc": "v", "zone": "a", "cidr": "10.0.0.0/24"}],
+        ],
+        [
+            ["DeleteEndpointService", {"name": "s"}],
+            ["CreateEndpointService", {"name": "s", "endpoints": endpoints}],
+        ],
+        [
+            ["SetTimingProfile", {"profile": "wide-area"}],
+            ["SetTimingProfile", {"profile": "wide-area"}],
+        ],
+        [["SetRateLimits", {"callerReadsPerS": 9}], ["SetRateLimits", {"callerReadsPerS": 0}]],
+        [["RotateCa", {"step": "CA_STEP_CANCEL"}], ["RotateCa", {"step": "CA_STEP_START"}]],
+    ]);
+    let reject =
+        async |id: &str| node.reason(OWNER, "RejectChange", json!({"approvalId": id})).await;
+    let unrelated = approved(node, &[put_role(&OTHER.to_string())]).await;
+    for row in rows.as_array().unwrap() {
+        let [planned, (rpc, body)] =
+            [&row[0], &row[1]].map(|call| (call[0].as_str().unwrap(), call[1].clone()));
+        let id = approved(node, &[planned]).await;
+        approve(node, &gated(node, "second", rpc, &body).await).await;
+        node.ok("second", rpc, body).await;
+        assert_eq!(reject(&id).await, "NOT_FOUND", "{row}");
+    }
+    assert_eq!(reject(&unrelated).await, "OK");
 }

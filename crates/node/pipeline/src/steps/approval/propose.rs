@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use twinkeep_core::approvals::{
-    ApprovalChange, ApprovalRefusal, GatedCall, Guard, Plan, Request, RuleIndex, Step,
+    ApprovalChange, ApprovalRefusal, GatedCall, Guard, Plan, Request, RuleIndex, Setting, Step,
 };
 use twinkeep_core::id::{InstanceId, KeyId};
 use twinkeep_core::login::{LoginRole, RoleKey};
@@ -68,6 +68,23 @@ impl Decoded {
         Ok(scope
             .zip(name)
             .map(|(scope, name)| PolicyLocation { scope, target: Target::Secret(name) }))
+    }
+
+    /// Returns the setting of the cluster that it changes.
+    fn setting(&self) -> Option<Setting> {
+        let all = [
+            (method::SET_AUDIT_RETENTION, Setting::Audit),
+            (method::SET_SNAPSHOT_SCHEDULE, Setting::Backup),
+            (method::DISABLE_SNAPSHOT_SCHEDULE, Setting::Backup),
+            (method::ROTATE_CA, Setting::Cas),
+            (method::SET_HSM_SEAL, Setting::HsmSeal),
+            (method::SET_RATE_LIMITS, Setting::RateLimits),
+            (method::SET_REGION, Setting::Region),
+            (method::SET_TIMING_PROFILE, Setting::TimingProfile),
+        ];
+        let own = all.into_iter().find_map(|(rpc, one)| (rpc == self.method).then_some(one));
+        // Only the calls on audit delivery have this field.
+        own.or(self.field("whole_cluster").map(|_| Setting::Audit))
     }
 
     fn callers(&self) -> impl Iterator<Item = CallerName> {
@@ -174,6 +191,7 @@ impl Changes {
         let role_callers = role_callers(&*view, &calls, &names, &instances)?;
         names.extend(instances.iter().map(ToString::to_string));
         names.extend(callers.iter().map(|caller| caller.as_str().to_ascii_lowercase()));
+        names.extend(calls.iter().filter_map(Decoded::setting).map(|one| one.name().to_owned()));
         let series = std::array::from_fn(|at| series[at]);
         Ok(ApprovalChange::RequestPlan { series, call: described, steps, names, role_callers })
     }
