@@ -19,7 +19,9 @@ use twinkeep_core::state::Fault;
 use twinkeep_pipeline::parse::reference::{AliasRef, InstanceRef};
 use twinkeep_pipeline::state::caller::Caller;
 use twinkeep_pipeline::state::records::Cached;
-use twinkeep_pipeline::{Peer, has_access_to, namespace_candidates, rule_default};
+use twinkeep_pipeline::{
+    Peer, has_access_to, is_delegate_everywhere, namespace_candidates, rule_default,
+};
 use twinkeep_proto::v1;
 
 use super::Directory;
@@ -153,6 +155,12 @@ impl Directory<'_> {
             }
             (Some(Err(_)), _) => return Err(Denied),
             (None, None) => match namespace_candidates(records, peer, &caller)?[..] {
+                // Only as a last resort: the delegation must not move the caller's other paths.
+                [] if is_delegate_everywhere(records, &caller)? => {
+                    let all = records.instances()?;
+                    let only = all.unreleased().first().filter(|_| all.unreleased().len() == 1);
+                    only.copied().ok_or(NamespaceError::Ambiguous)?
+                }
                 [] => return Err(Denied),
                 [only] => only,
                 _ => return Err(NamespaceError::Ambiguous),

@@ -57,6 +57,8 @@ pub(crate) struct Reach {
     pub(crate) everywhere: PermissionSet,
     /// Whether a policy allows something on keys or secrets in any instance.
     pub(crate) has_policy_everywhere: bool,
+    /// Whether a policy allows something on the secret ids of login roles in any instance.
+    pub(crate) is_delegate_everywhere: bool,
     /// What the statements that are limited to an instance may allow there.
     pub(crate) limited: BTreeMap<InstanceId, PermissionSet>,
 }
@@ -66,12 +68,11 @@ impl Reach {
         let mut limited = binding.cluster_policy_scopes(state)?;
         limited.values_mut().for_each(|allowed| *allowed = with_patch(*allowed));
         let unlimited = limited.remove(&InstanceId::CLUSTER).unwrap_or_default();
-        let has_policy_everywhere = Permission::ALL
-            .iter()
-            .any(|one| one.class().has_resource() && unlimited.contains(*one));
+        let allowed = || Permission::ALL.iter().filter(|one| unlimited.contains(**one));
         Ok(Self {
             everywhere: with_cluster_roles(binding, unlimited),
-            has_policy_everywhere,
+            has_policy_everywhere: allowed().any(|one| one.class().has_resource()),
+            is_delegate_everywhere: allowed().any(|one| one.is_delegable()),
             limited,
         })
     }

@@ -71,7 +71,9 @@ pub use gate::Gate;
 pub use group::{Follower, Followers};
 pub use handle::{Handle, HandleStream, ResponseStream, Responses};
 pub use login::INVALID_SECRET_ID;
-pub use names::{has_access_to, home_instance, namespace_candidates, rule_default};
+pub use names::{
+    has_access_to, home_instance, is_delegate_everywhere, namespace_candidates, rule_default,
+};
 pub use permits::CallerPermits;
 pub use plan::Plan;
 pub use refusals::WINDOW as REFUSAL_WINDOW;

@@ -122,7 +122,13 @@ pub fn has_access_to(
 ) -> Result<bool, Fault> {
     Ok(records.instances_of(caller)?.contains(&instance)
         || records.reach_of(caller)?.limited.contains_key(&instance)
-        || covers_all(records, caller)?)
+        || covers_all(records, caller)?
+        || is_delegate_everywhere(records, caller)?)
+}
+
+/// Tells whether a cluster-wide policy gives a caller the secret ids of roles in every instance.
+pub fn is_delegate_everywhere(records: &Records, caller: &Caller) -> Result<bool, Fault> {
+    Ok(records.reach_of(caller)?.is_delegate_everywhere)
 }
 
 /// Returns the instances that a request could mean before its action is known. Of all instances,

@@ -64,6 +64,24 @@ async fn policy_allows_the_secret_ids_of_one_role_in_both_apis() {
 }
 
 #[tokio::test]
+async fn cluster_wide_policy_allows_secret_ids_in_the_vault_api() {
+    let node = three_roles().await;
+    let allow = json!([statement("Allow", "kms:CreateSecretId", WEB)]);
+    node.policy(json!({"caller": "ci", "name": "p"}), allow).await;
+    let vault = Vault::sign_in(&node, "ci").await;
+    let path = |role: &str| format!("auth/approle/role/{role}/secret-id");
+    for (instance, role, expected) in
+        [("main", "web", 200), ("other", "web", 200), ("main", "db", 403), ("none", "web", 403)]
+    {
+        let (status, body) = vault.send_in(instance, "POST", &path(role), json!({})).await;
+        assert_eq!(status, expected, "{instance} {role}: {body}");
+    }
+    assert_eq!(vault.send_in("main", "GET", "secret/data/db", json!({})).await.0, 403);
+    let (status, body) = vault.send("POST", &path("web"), json!({})).await;
+    assert!(status == 400 && body.to_string().contains("VAULT_NAMESPACE"), "{body}");
+}
+
+#[tokio::test]
 async fn delegate_is_not_refused_for_a_secret_id_that_is_gone() {
     let node = three_roles().await;
     let allow = |action| statement("Allow", action, "login-role/approle/w*");
