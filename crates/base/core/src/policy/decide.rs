@@ -35,7 +35,8 @@ pub enum Subject<'a> {
         /// Whether it is for a transit key.
         is_transit: bool,
     },
-    /// A secret.
+    /// A secret. No decision may depend on its versions or stages, which
+    /// [`Secret::page_of_outlines`] leaves out.
     Secret(&'a Secret),
     /// A secret that does not exist, with the tags that it would get.
     NewSecret(InstanceId, &'a SecretName, &'a Tags),

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::{Metadata, Secret, SecretName};
+use super::{Metadata, Secret, SecretName, SecretRotation};
 use crate::clock::UnixMs;
 use crate::id::{InstanceId, KeyId, Revision, ValueId};
 use crate::name::{CallerName, Description};
@@ -11,7 +11,9 @@ use crate::record::{Record as _, decode};
 use crate::state::{Fault, Read};
 use crate::tag::Tags;
 
-/// Some fields of a [`Secret`], under the same numbers. They include all that policies read.
+/// Every field of a [`Secret`] but its versions and stages, under the same numbers.
+///
+/// A new field belongs here too: a default in its place could keep a Deny from matching.
 #[derive(minicbor::Decode)]
 struct Outline {
     #[n(0)]
@@ -22,47 +24,56 @@ struct Outline {
     origin: ValueId,
     #[n(3)]
     key: KeyId,
+    #[n(4)]
+    description: Description,
     #[n(5)]
     tags: Tags,
+    #[n(8)]
+    versions_added: u64,
     #[n(9)]
     created_by: CallerName,
+    #[n(10)]
+    created_ms: UnixMs,
+    #[n(11)]
+    updated_ms: UnixMs,
     #[n(12)]
     revision: Revision,
     #[n(13)]
     deletion_ms: Option<UnixMs>,
     #[n(14)]
     policy: Option<Box<Policy>>,
+    #[cbor(n(15), with = "crate::cbor::omit_default", has_nil)]
+    metadata: Metadata,
+    #[n(16)]
+    rotation: Option<Box<SecretRotation>>,
 }
 
 impl Outline {
     fn into_secret(self) -> Secret {
-        let Self { instance, name, origin, key, tags, created_by, revision, deletion_ms, policy } =
-            self;
         Secret {
-            instance,
-            name,
-            origin,
-            key,
-            description: Description::default(),
-            tags,
+            instance: self.instance,
+            name: self.name,
+            origin: self.origin,
+            key: self.key,
+            description: self.description,
+            tags: self.tags,
             versions: Vec::new(),
             stages: BTreeMap::new(),
-            versions_added: 0,
-            created_by,
-            created_ms: 0,
-            updated_ms: 0,
-            revision,
-            deletion_ms,
-            policy,
-            metadata: Metadata::default(),
-            rotation: None,
+            versions_added: self.versions_added,
+            created_by: self.created_by,
+            created_ms: self.created_ms,
+            updated_ms: self.updated_ms,
+            revision: self.revision,
+            deletion_ms: self.deletion_ms,
+            policy: self.policy,
+            metadata: self.metadata,
+            rotation: self.rotation,
         }
     }
 }
 
 impl Secret {
-    /// As [`Self::page`], with only what it takes to authorize the secrets and to list their names.
-    /// The results must not be stored.
+    /// As [`Self::page`], but with no versions and stages. The results must not be stored.
     ///
     /// # Errors
     /// [`Fault`] when the store fails.

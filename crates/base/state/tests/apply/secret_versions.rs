@@ -1,12 +1,15 @@
 //! The numbers and states of secrets' versions, across the raise to cluster version 20.
 
 use twinkeep_core::lifecycle::Erasure;
+use twinkeep_core::name::Description;
+use twinkeep_core::policy::Target;
 use twinkeep_core::record::ClusterRecord;
 use twinkeep_core::secret::{
-    NewVersion, Secret, SecretEdit, Selection, Stage, Value, VersionState,
+    Metadata, NewVersion, Phase, Previous, Secret, SecretEdit, SecretRotation, Selection, Stage,
+    Value, VersionState,
 };
 
-use super::secrets::{create, edit, raised, refusal, succeeds, version};
+use super::secrets::{attach, create, edit, raised, refusal, succeeds, version};
 use super::*;
 
 fn secret(node: &Node) -> Secret {
@@ -60,4 +63,49 @@ fn destroyed_value_is_erased_and_a_concurrent_re_encryption_does_not_store_it_ag
     let command = edit(&node, SecretEdit::ReEncrypt { key: version(1).key, values });
     assert_eq!(refusal(&mut node, command), Refusal::Malformed);
     assert_eq!(Value::list(&node.state, b"secret-value/", &[], 9).unwrap(), []);
+}
+
+/// Lists authorize outlines, so a field that an outline loses could keep a Deny from matching.
+#[test]
+fn outline_lacks_only_the_versions_and_stages() {
+    let mut node = raised(version::VAULT_API);
+    succeeds(&mut node, create());
+    let plain = secret(&node);
+    succeeds(&mut node, attach(Target::Secret(plain.name.clone()), Some(plain.revision)));
+    let rotation = SecretRotation {
+        connection: "c".parse().unwrap(),
+        accounts: vec!["a".parse().unwrap()],
+        interval_s: 60,
+        min_interval_s: 7,
+        index: 8,
+        phase: Phase::Setting,
+        request: None,
+        previous: Previous::Unused,
+        completed: 10,
+        last_ms: 11,
+        changed_ms: 12,
+        failure: None,
+        is_paused: false,
+        needs_check: true,
+        login_failure: None,
+        window: Default::default(),
+    };
+    let custom = [("team".to_owned(), "pay".to_owned())].into();
+    let full = Secret {
+        description: Description::parse("text").unwrap(),
+        tags: [("env".parse().unwrap(), "prod".parse().unwrap())].into(),
+        created_ms: 2,
+        updated_ms: 3,
+        deletion_ms: Some(4),
+        metadata: Metadata { custom, ..Default::default() },
+        rotation: Some(Box::new(rotation)),
+        ..secret(&node)
+    };
+    assert!(full.policy.is_some() && !full.versions.is_empty());
+    for stored in [plain, full] {
+        stored.store(&mut node.state);
+        let expected = Secret { versions: Vec::new(), stages: Default::default(), ..stored };
+        let outlines = Secret::page_of_outlines(&node.state, INSTANCE, "", None, 9).unwrap();
+        assert_eq!(outlines, [expected]);
+    }
 }
