@@ -207,6 +207,20 @@ async fn use_that_may_be_missing_makes_a_key_unknown_until_the_period_has_passed
 }
 
 #[tokio::test]
+async fn clock_jump_of_the_reporting_node_alone_makes_no_key_unused() {
+    let node = start().await;
+    node.key(KeySpec::Aes256).await;
+    pass_days(&node, 8);
+    let key = node.key(KeySpec::Aes256).await.key_id;
+    node.ok(OWNER, "Encrypt", json!({"keyId": key})).await;
+    run_job(&node).await;
+    let idle = unused(&node, "KEYS", 7, "key usage").await;
+    assert_eq!(idle.len(), 1, "{idle:?}");
+    node.clock.advance(Duration::from_secs(10 * 86_400));
+    assert_eq!(unused(&node, "KEYS", 7, "key usage").await, idle);
+}
+
+#[tokio::test]
 async fn rotation_that_does_not_happen_is_overdue() {
     let node = start().await;
     let key = node.key(KeySpec::Aes256).await.key_id;

@@ -12,7 +12,7 @@ use std::str::FromStr;
 
 use prost::Message as _;
 use twinkeep_core::access::Permission;
-use twinkeep_core::clock::{UnixMs, Utc};
+use twinkeep_core::clock::{self, DAY_MS, UnixMs, Utc};
 use twinkeep_core::id::{InstanceId, KeyId};
 use twinkeep_core::last_use::Coverage;
 use twinkeep_core::policy::Subject;
@@ -182,14 +182,17 @@ impl Handle<op::ListReport> for AuditLog {
         let tokens = Tokens { width: Width::Report, ..tokens };
         let after: Option<Position> = tokens.read(&request.page_token)?;
         let (scopes, only) = scopes(call, request)?;
+        // Read before the coverage, which then includes every jump up to this time.
+        let (now_ms, cluster_ms) = (ports.clock.unix_ms(), clock::now_ms(&*ports.control.view())?);
         let coverage = if report.has_uses() && request.collection == 0 {
             collect_uses(ports, call.caches()).await?
         } else {
             Coverage::read(&*ports.control.view(), request.collection)?
         };
-        let now_ms = ports.clock.unix_ms();
+        // A jump that the cluster has not followed is not yet a gap in the coverage.
+        let end_ms = if now_ms.saturating_sub(cluster_ms) > DAY_MS { cluster_ms } else { now_ms };
         let unused_since = (request.unused_for_s != 0)
-            .then(|| now_ms.saturating_sub(request.unused_for_s.saturating_mul(1000)));
+            .then(|| end_ms.saturating_sub(request.unused_for_s.saturating_mul(1000)));
         let chunk = |after: Option<Position>, limit: usize| -> Result<Vec<_>, CallError> {
             let (view, mut entries) = (ports.control.view(), Vec::new());
             let first = after.as_ref().map(|position| position.0);
