@@ -73,6 +73,17 @@ impl Offboarding {
         }
     }
 
+    /// Returns the records that a name's reinstatement ends: its own, and the person's others.
+    pub fn of_person(state: &dyn Read, name: &CallerName) -> Result<Vec<Self>, Fault> {
+        let named = Self::load(state, name)?;
+        let Some(named) = named.filter(|it| it.reinstated_ms.is_none()) else {
+            return Ok(Vec::new());
+        };
+        let mut all = Self::list(state, Self::PREFIX, &[], usize::MAX)?;
+        all.retain(|one| one.reinstated_ms.is_none() && one.origin() == named.origin());
+        Ok(all)
+    }
+
     /// Tells whether lists show it. They leave out a subject that is known only by its hash.
     #[must_use]
     pub fn is_listed(&self) -> bool {

@@ -102,21 +102,18 @@ impl Apply<'_> {
         if Offboarding::load(self.state, name)?.is_none_or(|record| record.at_ms != at_ms) {
             return Err(Refusal::RevisionMismatch { expected: None, found: None }.into());
         }
-        self.end_offboarding(name)?;
+        for record in Offboarding::of_person(&*self.state, name)? {
+            self.end_offboarding(&record.name)?;
+        }
         Ok(Applied::Cluster)
     }
 
-    /// Reinstates a name, and the person's other names.
+    /// Reinstates one name, without the person's other names.
     pub(super) fn end_offboarding(&mut self, name: &CallerName) -> Result<(), Fault> {
-        let named = Offboarding::load(self.state, name)?;
-        let Some(named) = named.filter(|it| it.reinstated_ms.is_none()) else { return Ok(()) };
-        for record in Offboarding::list(&*self.state, Offboarding::PREFIX, &[], usize::MAX)? {
-            if record.reinstated_ms.is_none() && record.origin() == named.origin() {
-                let reinstated_ms = Some(self.signed_ms.max(record.at_ms.saturating_add(1)));
-                Offboarding { reinstated_ms, ..record }.save(self.state)?;
-            }
-        }
-        Ok(())
+        let record = Offboarding::load(self.state, name)?;
+        let Some(record) = record.filter(|it| it.reinstated_ms.is_none()) else { return Ok(()) };
+        let reinstated_ms = Some(self.signed_ms.max(record.at_ms.saturating_add(1)));
+        Offboarding { reinstated_ms, ..record }.save(self.state)
     }
 
     pub(super) fn check_not_offboarded(&self, caller: &CallerName) -> Result<(), Stop> {

@@ -70,12 +70,18 @@ impl Apply<'_> {
         else {
             return Ok(Vec::new());
         };
-        let (name, mut overtaken) = (name.to_ascii_lowercase(), Vec::new());
+        let (mut names, mut overtaken) = (vec![name.to_ascii_lowercase()], Vec::new());
         let spends = proposal.guard.and_then(|guard| guard.spends);
-        let offboards = matches!(&proposal.command, Command::Credential(change)
-            if matches!(**change, CredentialChange::Offboard(..)));
+        let offboards = if let Command::Credential(change) = &proposal.command
+            && let CredentialChange::Offboard(_, _, aliases) = &**change
+        {
+            names.extend(aliases.iter().map(ToString::to_string));
+            true
+        } else {
+            false
+        };
         for plan in Plan::list(self.state, Plan::PREFIX, &[], usize::MAX)? {
-            if spends == Some(plan.id) || !plan.names.contains(&name) {
+            if spends == Some(plan.id) || !names.iter().any(|name| plan.names.contains(name)) {
                 continue;
             }
             // The exempt calls of a run, such as its revocations, are not steps of its plan. An

@@ -26,8 +26,12 @@ pub(super) fn of(state: &dyn Read, command: &Command) -> Result<Option<SecurityE
             _ => None,
         },
         Command::Credential(change) => match &**change {
-            CredentialChange::Reinstate(caller, _) if Offboarding::blocks(state, caller)? => {
-                widest_admin(grants_of(state, caller)?.iter())
+            CredentialChange::Reinstate(name, _) => {
+                let mut grants = Vec::new();
+                for record in Offboarding::of_person(state, name)? {
+                    grants.extend(grants_of(state, &record.name)?);
+                }
+                widest_admin(grants.iter())
             }
             CredentialChange::SetIssuer(name, new, _) => {
                 let all = JwtIssuers::load(state, &())?;

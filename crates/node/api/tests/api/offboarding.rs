@@ -250,16 +250,17 @@ async fn jwt_without_the_claim_of_its_callers_name_is_blocked_and_a_namesake_is_
     let (node, mut issuer) = (&company.node, company.issuer("sso", "groups"));
     let rule = |team: &str| {
         let (claims, caller) =
-            (json!([{"name": "of", "pattern": team}]), format!("{team}.{{login}}"));
+            (json!([{"name": "of", "pattern": team}]), format!("{team}.{{preferred_username}}"));
         json!({"claims": claims, "caller": caller, "defaultInstanceId": "main"})
     };
     issuer["issuer"]["rules"] = json!([rule("a"), rule("b")]);
     node.ok("admin", "PutJwtIssuer", issuer).await;
-    assert_eq!(state(node, &company.with(json!({"of": "a", "login": "x"}))).await, "OK");
+    let ann = company.with(json!({"of": "a", "preferred_username": "x"}));
+    assert_eq!(state(node, &ann).await, "OK");
     let (ports, caches) = (node.operations.ports(), node.operations.caches());
     twinkeep_api::maintenance::record_people(ports, caches, true).await.unwrap();
     let bare = team_login(node, "sso", &company.with(json!({}))).await;
-    let namesake = company.with(json!({"of": "b", "login": "x", "sub": "bob"}));
+    let namesake = company.with(json!({"of": "b", "preferred_username": "x", "sub": "bob"}));
     node.ok("admin", "OffboardCaller", who("a.x")).await;
     assert_eq!([state(node, &bare).await, state(node, &namesake).await], [REVOKED, "OK"]);
     let listed = node.ok("admin", "ListOffboardings", json!({})).await;
@@ -390,4 +391,27 @@ async fn caller_that_people_share_outlives_one_of_them() {
     node.ok("admin", "OffboardCaller", subject_at("web")).await;
     assert_eq!(state(node, &signer.bearer(json!({"aud": "web"}))).await, REVOKED);
     assert_eq!(state(node, &signer.bearer(json!({"aud": "web", "sub": "bob"}))).await, "OK");
+}
+
+#[tokio::test]
+async fn subject_whose_caller_is_unknown_is_not_reported_as_offboarded() {
+    let (node, signer) = (&Json::start().await, Signer::new("one"));
+    trust(node, "web", PROVIDER, &[&signer], json!([{"caller": "web.{oid}"}])).await;
+    let mut request = subject_at("web");
+    let refused = node.call("admin", "OffboardCaller", request.clone()).await.to_string();
+    assert!(refused.contains("no caller of this subject"), "{refused}");
+    request["unknown"] = json!(true);
+    node.ok("admin", "OffboardCaller", request).await;
+}
+
+#[tokio::test]
+async fn subject_of_entra_id_does_not_stand_for_the_person() {
+    const ISS: &str = "https://login.microsoftonline.invalid/tenant/v2.0";
+    let (node, signer) = (&Json::start().await, Signer::new("one"));
+    trust(node, "web", ISS, &[&signer], json!([{"caller": "web.{sub}"}])).await;
+    node.ok("admin", "GrantRoles", roles("web.ann", "KEY_USER", "main")).await;
+    for leaver in [who("web.ann"), subject_at("web")] {
+        let refused = node.call("admin", "OffboardCaller", leaver).await.to_string();
+        assert!(refused.contains("another `sub` for each application"), "{refused}");
+    }
 }

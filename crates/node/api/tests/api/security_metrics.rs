@@ -198,3 +198,16 @@ async fn gauge_counts_the_different_secrets_that_one_caller_has_read() {
     node.clock.advance(Duration::from_mins(11));
     assert_eq!(gauge(&node, CALLER_READ_SECRETS).await, 0.0);
 }
+
+#[tokio::test]
+async fn reinstating_the_subject_of_an_admin_is_an_event() {
+    let company = Company::start().await;
+    let subject = json!({"who": {"issuer": "sso", "subject": "ann"}});
+    for (event, rpc, body) in [
+        ("cluster-admin", "GrantRoles", roles("sso.ann", "ADMIN", "")),
+        ("", "OffboardCaller", subject.clone()),
+        ("cluster-admin", "ReinstateCaller", subject),
+    ] {
+        is(&company.node, event, "admin", rpc, body).await;
+    }
+}

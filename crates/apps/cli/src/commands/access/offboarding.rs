@@ -20,7 +20,8 @@ pub(crate) enum Command {
         /// Also revoke the credentials that they issued to others. This cannot be undone.
         #[arg(long)]
         revoke_issued: bool,
-        /// Accept a caller that has no role, policy or credential, and that `people` does not list.
+        /// Accept a caller that Twinkeep does not know, and proceed although some of the person's
+        /// subjects or callers cannot be determined.
         #[arg(long)]
         unknown: bool,
     },

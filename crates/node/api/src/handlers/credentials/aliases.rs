@@ -72,24 +72,42 @@ impl Credentials {
         if !accepts_unknown && aliases.subjects.is_empty() && Aliases::needs_subject(&all, name) {
             return Err(refusal(format!(
                 "the subject of {name} is unknown, so a JWT without the claims of that name would \
-                 still work; offboard the subject with --issuer and --subject, which audit records \
-                 show as `jwt-subject`, then check the name and pass --unknown"
+                 still work; offboard both with --unknown: this caller, and the subject with \
+                 --issuer and --subject, which audit records show as `jwt-subject`"
             )));
         }
         for (own_name, (own, _)) in &all.issuers {
             if !subject.map_or_else(|| own.can_name(name), |(issuer, _)| issuer == own_name) {
                 continue;
             }
+            let is_person = subject.is_some() || Aliases::is_personal(&all, name);
+            match aliases.has_caller_without_sub(&all, own) {
+                _ if accepts_unknown => {}
+                Some(false) if subject.is_some() => {
+                    return Err(refusal(format!(
+                        "no caller of this subject is known, and {own_name} does not name its \
+                         callers by `sub`; offboard the person's caller, or pass --unknown to \
+                         block only this subject"
+                    )));
+                }
+                None | Some(false) if is_person && is_entra_id(own) => {
+                    return Err(refusal(format!(
+                        "Entra ID gives a person another `sub` for each application, and \
+                         {own_name} does not name this person by `oid`; offboard each of their \
+                         callers and subjects with --unknown"
+                    )));
+                }
+                _ => {}
+            }
             for (other_name, (other, _)) in &all.issuers {
                 if other.issuer != own.issuer || other.has_provider_of(own) {
                     continue;
                 }
                 let problem = match self.share_key(own, other).await {
-                    Ok(true) => {
-                        "share a signing key, but have different key sets or URLs, so only \
-                                 one would be blocked; give both the same --jwks-file or --jwks-url"
-                            .to_owned()
-                    }
+                    Ok(true) => String::from(
+                        "share a signing key, but have different key sets or URLs, so only one \
+                         would be blocked; give both the same --jwks-file or --jwks-url",
+                    ),
                     Err(cause) if !accepts_unknown => format!(
                         "have the same `iss`, and their keys cannot be compared: {cause}; if they \
                          are separate providers, pass --unknown"
@@ -107,6 +125,13 @@ impl Credentials {
         let other = Box::pin(load(Arc::clone(&self.ports.outbound), other)).await?;
         Ok(one.shares_key_with(&other))
     }
+}
+
+/// Recognizes the `iss` of its tokens of version 2 and 1.
+fn is_entra_id(issuer: &JwtIssuer) -> bool {
+    [".microsoftonline.", "//sts.windows.net/", "//sts.chinacloudapi.cn/"]
+        .into_iter()
+        .any(|host| issuer.issuer.contains(host))
 }
 
 fn refusal(problem: String) -> CallError {

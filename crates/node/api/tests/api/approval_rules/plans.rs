@@ -246,6 +246,19 @@ async fn plan_does_not_undo_an_offboarding_by_its_own_requester() {
 }
 
 #[tokio::test]
+async fn plan_does_not_undo_an_offboarding_by_another_name_of_the_person() {
+    use twinkeep_core::credential::CredentialChange;
+
+    let node = &ruled().await;
+    let reinstate = json!({"who": {"caller": "cli.ann"}});
+    let id = approved(node, &[("ReinstateCaller", reinstate.clone())]).await;
+    let others = vec!["cli.ann".parse().unwrap()];
+    let offboard = CredentialChange::Offboard("web.ann".parse().unwrap(), None, others);
+    node.control.apply(Some(OWNER), offboard.into());
+    assert_ne!(gated(node, OWNER, "ReinstateCaller", &reinstate).await, id);
+}
+
+#[tokio::test]
 async fn plan_ends_when_an_access_point_or_its_part_is_redefined() {
     let node = &ruled().await;
     let policy = json!({"name": "p", "instanceId": "main", "permissions": [1], "resources": ["*"]});

@@ -6,11 +6,14 @@ use twinkeep_core::credential::{JwtIssuer, JwtIssuers, Rule};
 use twinkeep_core::name::CallerName;
 
 use super::holder::{subject_name, twins};
-use super::{HASHED_SUBJECT, expand, subject_hash};
+use super::{HASHED_SUBJECT, expand, hashes_subject, subject_hash};
 
 /// The claims whose value belongs to one user of a provider. A caller that is built from other
 /// claims may be a team's, and must outlive its members.
-const USER_CLAIMS: [&str; 5] = ["sub", HASHED_SUBJECT, "oid", "preferred_username", "email"];
+const USER_CLAIMS: [&str; 4] = ["sub", HASHED_SUBJECT, "oid", "email"];
+/// A caller with this part is one person's. The same value in another rule may be a namesake's,
+/// such as a user of another directory behind the same provider.
+const USERNAME: &str = "{preferred_username}";
 
 /// One of [`USER_CLAIMS`], and its value.
 type User<'a> = (&'a str, &'a str);
@@ -53,6 +56,17 @@ impl Aliases {
         }
     }
 
+    /// Tells whether the provider of an issuer names people by a claim other than `sub`, and if so,
+    /// whether such a caller is among these names.
+    #[must_use]
+    pub fn has_caller_without_sub(&self, all: &JwtIssuers, issuer: &JwtIssuer) -> Option<bool> {
+        let rules = twins(all, issuer).flat_map(|(_, twin)| &twin.rules);
+        let without_sub = rules.filter(|rule| {
+            names_people(rule) && !rule.caller.contains("{sub}") && !hashes_subject(&rule.caller)
+        });
+        without_sub.map(|rule| self.callers.iter().any(|caller| rule.can_name(caller))).max()
+    }
+
     /// Tells whether the rules give a caller to one user, and to nobody else.
     #[must_use]
     pub fn is_personal(all: &JwtIssuers, caller: &CallerName) -> bool {
@@ -60,7 +74,7 @@ impl Aliases {
         let users = BTreeSet::from_iter(fixed.map(required_user));
         match users.first() {
             Some(first) => first.is_some() && users.len() == 1,
-            None => rules(all).any(|rule| has_user_claim(rule) && rule.can_name(caller)),
+            None => rules(all).any(|rule| names_people(rule) && rule.can_name(caller)),
         }
     }
 
@@ -78,6 +92,10 @@ impl Aliases {
 
 fn rules(all: &JwtIssuers) -> impl Iterator<Item = &Rule> {
     all.issuers.values().flat_map(|(issuer, _)| &issuer.rules)
+}
+
+fn names_people(rule: &Rule) -> bool {
+    has_user_claim(rule) || rule.caller.contains(USERNAME)
 }
 
 /// Tells whether a rule builds its caller's name from a claim that identifies a user.
