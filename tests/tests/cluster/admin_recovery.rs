@@ -67,6 +67,10 @@ async fn enough_operators_create_a_new_admin_and_every_attempt_is_audited() -> a
     for part in ["\"OK\"", "\"ann\"", "ADMIN@cluster", "operator-1", "operator-2", "uid-"] {
         ensure!(records[6].contains(part), "{part}: {}", records[6]);
     }
+
+    cluster.succeeds(&format!("{ann} access offboard gone --unknown"))?;
+    order(&cluster, "gone")?;
+    cluster.fails(&recover("gone", &["gone/1", "gone/2"]), 1, "gone is offboarded")?;
     Ok(())
 }
 

@@ -82,6 +82,12 @@ impl Facts {
         })
     }
 
+    /// Returns when the cluster created the certificate, in unix milliseconds.
+    #[must_use]
+    pub fn created_ms(&self) -> u64 {
+        without_skew_ms(self.not_before_unix)
+    }
+
     /// Returns what the cluster records of a caller's certificate.
     #[must_use]
     pub fn details(&self, caller: &CallerName, created_by: Option<&CallerName>) -> Details {
@@ -89,7 +95,7 @@ impl Facts {
             caller: caller.clone(),
             sha256: Digest(self.spki_sha256),
             created_by: created_by.cloned(),
-            created_ms: without_skew_ms(self.not_before_unix),
+            created_ms: self.created_ms(),
             expires_ms: self.not_after_unix.saturating_mul(1000),
             description: Description::default(),
             renewal_of: None,

@@ -8,7 +8,7 @@ use tonic::Status;
 use twinkeep_audit::call::Decision;
 use twinkeep_core::access::{Grant, Role, Scope};
 use twinkeep_core::admission::{AdmissionOrder, Approval};
-use twinkeep_core::credential::{CredentialChange, CredentialId};
+use twinkeep_core::credential::{CredentialChange, CredentialId, Offboarding};
 use twinkeep_core::id::Epoch;
 use twinkeep_core::name::CallerName;
 use twinkeep_core::outcome::Outcome;
@@ -85,6 +85,11 @@ async fn make_admin(
     epoch: Epoch,
 ) -> Result<RecoverAdminResponse, Status> {
     let caller = &file.order().caller;
+    // Reinstating the name would also give its role back to the person's JWTs.
+    if Offboarding::blocks(&assembly.state.latest(), caller).map_err(internal)? {
+        let problem = format!("{caller} is offboarded; create an order for a new name");
+        return Err(Status::failed_precondition(problem));
+    }
     let issued =
         assembly.issuer.issue(&assembly.state.latest(), caller, file.csr_pem(), LIFETIME, false);
     let issued = issued

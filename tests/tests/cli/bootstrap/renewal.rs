@@ -145,7 +145,17 @@ fn operators_replace_expired_or_revoked_certificates_with_lasting_ones() -> anyh
     }
     shell.succeeds("twinkeep access issue-certificate admin --out 'my kms/setup/new-admin'")?;
     shell.exits(SETUP, 0, &["ops has a new key", "is ready"])?;
-    shell.succeeds(&format!("cmp {ADMIN} before")).map(drop)
+    shell.succeeds(&format!("cmp {ADMIN} before"))?;
+
+    // The admin's name is not tied to setup.
+    shell.succeeds(
+        "twinkeep access grant heir --role ADMIN --cluster-wide
+         twinkeep access issue-certificate heir --ttl 30d --out heir
+         twinkeep --config heir/heir.toml access offboard admin
+         mv heir 'my kms/setup/new-admin'",
+    )?;
+    shell.exits(SETUP, 0, &["heir has a new key", "is ready"])?;
+    shell.exits("twinkeep whoami", 0, &["heir"]).map(drop)
 }
 
 /// The pause after a renewal must not delay the next one until the certificate has expired.

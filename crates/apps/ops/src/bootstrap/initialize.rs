@@ -164,11 +164,16 @@ pub(super) async fn create_ops(admin: &Client, out: &OutputDir) -> anyhow::Resul
     admin
         .grant_roles(v1::GrantRolesRequest { caller: OPS.to_owned(), grants, ..Default::default() })
         .await?;
-    issue(admin, out, OPS).await
+    issue(admin, out, OPS, OPS).await
 }
 
-/// Gives a caller in the output directory a new key, and a certificate for a year.
-pub(super) async fn issue(admin: &Client, out: &OutputDir, caller: &str) -> anyhow::Result<()> {
+/// Gives a caller a new key and a certificate for a year, in the files of the `usual` caller.
+pub(super) async fn issue(
+    admin: &Client,
+    out: &OutputDir,
+    usual: &str,
+    caller: &str,
+) -> anyhow::Result<()> {
     let key = PrivateKey::generate()?;
     let request = v1::IssueCallerCertificateRequest {
         caller: caller.to_owned(),
@@ -177,7 +182,7 @@ pub(super) async fn issue(admin: &Client, out: &OutputDir, caller: &str) -> anyh
         ..Default::default()
     };
     let issued = admin.issue_caller_certificate(request).await?;
-    let files = out.caller(caller);
+    let files = out.caller(usual);
     out.write(&files.path("key"), &pem::danger_private_key(&key))?;
     out.write(&files.folder.join(CallerFiles::ROOT), &issued.endpoint_trust_pem)?;
     out.write(&files.path("pem"), &issued.certificate_chain_pem)

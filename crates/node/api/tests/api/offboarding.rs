@@ -5,11 +5,12 @@ use std::time::Duration;
 use serde_json::{Value, json};
 use twinkeep_pipeline::parse::login_token::MacKey;
 use twinkeep_pipeline::ports::{ControlPlane as _, KeyCustody as _};
+use twinkeep_state::command::Command;
 
 use crate::approval_rules::{approve, enable};
 use crate::groups::{Company, roles};
 use crate::jwt::Signer;
-use crate::node::Json;
+use crate::node::{Json, START_MS};
 use crate::vault::Vault;
 
 const REVOKED: &str = "CREDENTIAL_REVOKED";
@@ -414,4 +415,15 @@ async fn subject_of_entra_id_does_not_stand_for_the_person() {
         let refused = node.call("admin", "OffboardCaller", leaver).await.to_string();
         assert!(refused.contains("another `sub` for each application"), "{refused}");
     }
+}
+
+#[tokio::test]
+async fn reinstatement_revives_no_certificate_without_a_record() {
+    let node = &Json::start().await;
+    node.ok("admin", "GrantRoles", roles("ann", "ADMIN", "")).await;
+    node.control.apply(None, Command::Clock { unix_ms: START_MS + 600_000 });
+    assert_eq!(state(node, "ann").await, "OK");
+    node.ok("admin", "OffboardCaller", who("ann")).await;
+    node.ok("admin", "ReinstateCaller", who("ann")).await;
+    assert_eq!(state(node, "ann").await, REVOKED);
 }

@@ -64,6 +64,8 @@ pub enum Proof {
 #[derive(Clone)]
 pub struct IssuedBy {
     pub generation: u32,
+    /// When the CA signed the certificate.
+    pub(super) at_ms: UnixMs,
     trusted: Cached<CallerCas>,
 }
 
@@ -150,7 +152,8 @@ impl Authenticated {
         if trusted.other == Some(generation) {
             caches.old_callers.note(generation, facts.serial, &name, now_ms);
         }
-        let proof = Proof::Certificate(facts.serial, is_revoked, IssuedBy { generation, trusted });
+        let issued_by = IssuedBy { generation, at_ms: facts.created_ms(), trusted };
+        let proof = Proof::Certificate(facts.serial, is_revoked, issued_by);
         Ok(Self::new(name, Some(facts.not_after_unix.saturating_mul(1000)), proof))
     }
 

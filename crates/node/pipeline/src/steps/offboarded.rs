@@ -1,7 +1,9 @@
 //! Refuses the credentials of offboarded callers and subjects (ADR 129).
 
 use twinkeep_core::clock::UnixMs;
+use twinkeep_core::credential::{Credential, CredentialId};
 use twinkeep_core::name::CallerName;
+use twinkeep_core::record::Record as _;
 use twinkeep_core::state::Fault;
 
 use super::AdmittedCall;
@@ -31,12 +33,20 @@ impl Authenticated {
         let mut earliest = None;
         for name in self.names() {
             let (until_ms, stamp) = records.offboarded_until(name)?;
-            if issued_ms < until_ms {
+            if issued_ms < until_ms || self.is_unrecorded_before(until_ms, records)? {
                 return Ok(None);
             }
             earliest.get_or_insert(stamp);
         }
         Ok(earliest)
+    }
+
+    /// Tells whether it is an older certificate that an offboarding could not revoke, such as the
+    /// one from `init`. A recorded certificate does not depend on the clock of its issuer.
+    fn is_unrecorded_before(&self, until_ms: UnixMs, records: &Records) -> Result<bool, Fault> {
+        let Proof::Certificate(serial, _, issued) = &self.proof else { return Ok(false) };
+        let id = CredentialId::Certificate(*serial);
+        Ok(issued.at_ms < until_ms && Credential::load(&*records.control().view(), &id)?.is_none())
     }
 
     pub(super) fn unless_offboarded(mut self, records: &Records) -> Result<Self, CallError> {

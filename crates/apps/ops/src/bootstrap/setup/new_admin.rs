@@ -11,18 +11,36 @@ use twinkeep_cli_base::ui::error::Advice;
 use twinkeep_cli_base::ui::output::shown;
 use twinkeep_client::Error;
 use twinkeep_files::input;
+use twinkeep_pki::Identity;
 
 use super::super::cluster_file::ClusterFile;
 use super::super::host::retry;
 use super::super::output_dir::OutputDir;
 use super::super::{ADMIN, OPS, initialize};
 use super::layout::Layout;
-use super::renewal::{check, is_refused};
-use super::{WAIT_MAX, endpoints, first_use};
+use super::renewal::{check, facts, is_refused};
+use super::{OUTPUT, WAIT_MAX, endpoints, first_use};
 use crate::context::{CallerFiles, Context, announce_approval_wait, shell_word};
 
 pub(super) fn folder(layout: &Layout) -> PathBuf {
     layout.setup.join("new-admin")
+}
+
+/// Returns the caller whose certificate is in `new-admin/`.
+fn new_caller(layout: &Layout) -> Option<String> {
+    let files = fs::read_dir(folder(layout)).ok()?.flatten();
+    let names = files.filter_map(|file| file.file_name().into_string().ok());
+    let certificates = names.filter(|name| name != CallerFiles::ROOT);
+    certificates.filter_map(|name| name.strip_suffix(".pem").map(str::to_owned)).min()
+}
+
+/// Returns the caller in setup's certificate for the `usual` one. A restore may have replaced it.
+fn current_caller(layout: &Layout, usual: &str) -> String {
+    let files = CallerFiles { folder: layout.setup.join(OUTPUT).join(usual), caller: usual };
+    match facts(&files.path("pem")).map(|facts| facts.identity) {
+        Ok(Identity::Caller { name, .. }) => name.to_string(),
+        _ => usual.to_owned(),
+    }
 }
 
 /// If `new-admin/` has a certificate, uses it to replace those that the cluster refuses, and
@@ -33,10 +51,8 @@ pub(super) async fn adopt(
     cluster: &ClusterFile,
     out: &OutputDir,
 ) -> anyhow::Result<()> {
-    let new = CallerFiles { folder: folder(layout), caller: ADMIN };
-    if !new.path("pem").exists() {
-        return Ok(());
-    }
+    let Some(name) = new_caller(layout) else { return Ok(()) };
+    let new = CallerFiles { folder: folder(layout), caller: &name };
     let attempt = async || match check(&new, cluster).await {
         Err(error) if !is_refused(&error) => Err(error),
         finished => Ok(finished),
@@ -48,8 +64,8 @@ pub(super) async fn adopt(
         .waiting_for_approval(announce_approval_wait);
     // A restore may have replaced the CAs.
     let root = input::text(new.folder.join(CallerFiles::ROOT))?;
-    for caller in [ADMIN, OPS] {
-        let files = out.caller(caller);
+    for (usual, caller) in [(ADMIN, name.clone()), (OPS, current_caller(layout, OPS))] {
+        let files = out.caller(usual);
         out.write(&files.folder.join(CallerFiles::ROOT), &root)?;
         match check(&files, cluster).await {
             Ok(_) => {}
@@ -57,7 +73,7 @@ pub(super) async fn adopt(
                 if is_refused(&error)
                     || matches!(error.downcast_ref(), Some(Error::CertificateRefused { .. })) =>
             {
-                initialize::issue(&admin, out, caller)
+                initialize::issue(&admin, out, usual, &caller)
                     .await
                     .with_context(|| format!("cannot issue a certificate for {caller}"))?;
                 say!("{caller} has a new key; update your off-host copy of {out}");
@@ -83,18 +99,22 @@ pub(super) fn explain(
     let approvals = cluster.operators.keys().take(cluster.approvals()).map(|name| {
         format!(
             "  twinkeep operator approve --key \"$KEYS\"/{name}.age --name {name} \
-             {new}/admin.order.toml >>{new}/approvals\n"
+             {new}/$CALLER.order.toml >>{new}/approvals\n"
         )
     });
     let approvals = approvals.collect::<Vec<_>>().concat();
     let volume = layout.volume().map(|path| format!(" --volume {}", word(path)));
+    let caller = current_caller(layout, ADMIN);
     say!(
         "An expired or revoked certificate cannot be renewed; the operators must approve a new \
-         one.\nSet KEYS to the directory with their keys, `recovery` in your off-host copy, and \
-         run:\n\n  rm -rf {new}\n  twinkeep recover admin-order admin --socket {socket} --out \
-         {new}\n{approvals}  twinkeep recover admin {new}/admin.order.toml --socket {socket} \
-         --approval {new}/approvals\n  twinkeep setup{}\n\nAn admin who can still sign in needs \
-         no operators: run `twinkeep access issue-certificate admin --out {new}`, then setup.\n",
+         one.\nIf {caller} is offboarded or has lost its role, set CALLER to a new name.\nSet \
+         KEYS to the directory with the operators' keys, `recovery` in your off-host copy, and \
+         run:\n\n  CALLER={caller}\n  rm -rf {new}\n  twinkeep recover admin-order $CALLER \
+         --socket {socket} --out {new}\n{approvals}  twinkeep recover admin \
+         {new}/$CALLER.order.toml --socket {socket} --approval {new}/approvals\n  twinkeep \
+         setup{}\n\nAn admin who can still sign in needs no operators: run `twinkeep access \
+         issue-certificate {caller} --out {new}`, or the same with another admin's name, then \
+         setup.\n",
         volume.unwrap_or_default()
     );
     error.context(Advice {

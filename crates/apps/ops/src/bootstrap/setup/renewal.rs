@@ -196,7 +196,7 @@ fn is_due(facts: &Facts) -> bool {
     now_unix().saturating_sub(facts.not_before_unix) >= AGE_MAX_S.min(lifetime / 2)
 }
 
-fn facts(path: &Path) -> anyhow::Result<Facts> {
+pub(super) fn facts(path: &Path) -> anyhow::Result<Facts> {
     let read = || {
         let chain = pem::read_certificates(&input::pem(path, input::TEXT_BYTES_MAX)?)?;
         anyhow::Ok(Facts::of(chain.first().context("it contains no certificate")?)?)
