@@ -115,6 +115,20 @@ mod tests {
         walk(&Arguments::command());
     }
 
+    /// A key from `age-keygen` looks like an alias.
+    #[tokio::test]
+    async fn recovery_public_key_is_not_taken_for_an_alias() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(&file, "endpoints = []\n").unwrap();
+        for line in ["cluster bootstrap prod.toml", "setup"] {
+            let words = ["twinkeep", "--config", file.path().to_str().unwrap()];
+            let words = words.into_iter().chain(line.split(' '));
+            let words = words.chain(["--recovery-public-key", "age1qq"]).map(Into::into).collect();
+            let command = Invocation::parse(words).unwrap().resolve().await.unwrap();
+            assert!(format!("{command:?}").contains(r#"Some("age1qq")"#), "{line}: {command:?}");
+        }
+    }
+
     #[tokio::test]
     async fn default_instance_locates_resources_and_is_the_omitted_scope() {
         let file = tempfile::NamedTempFile::new().unwrap();

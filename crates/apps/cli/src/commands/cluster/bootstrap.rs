@@ -88,7 +88,7 @@ impl Bootstrap {
 pub(super) struct LockFlags {
     /// Encrypt the recovery files to this public key, from `twinkeep operator key` or `age-keygen`.
     /// Without this flag and the next, a terminal gets a generated passphrase.
-    #[arg(long, value_name = "KEY", conflicts_with = "recovery_passphrase_file")]
+    #[arg(long, value_name = "PUBLIC_KEY", conflicts_with = "recovery_passphrase_file")]
     recovery_public_key: Option<String>,
     /// Encrypt the recovery files with the passphrase on this file's first line, of at least 16
     /// characters. A restore decrypts them with it.
