@@ -178,7 +178,8 @@ initialize() {
     flock 9
     if [ ! -e "$data/identity.toml" ]; then
         as_user rm -rf "$staging/out"
-        as_user twinkeep init --retryable --socket "$data/admin.sock" --out "$staging/out" "$@" >/dev/null || {
+        # In its own session, because killing bootstrap's process group would otherwise lose the shares.
+        as_user setsid -w twinkeep init --retryable --socket "$data/admin.sock" --out "$staging/out" "$@" >/dev/null || {
             status=$?
             [ "$status" = 5 ] || exit "$status"
             result not-listening </dev/null

@@ -190,7 +190,9 @@ pub(super) async fn issue(
 
 #[cfg(test)]
 mod tests {
+    use std::os::unix::process::CommandExt as _;
     use std::path::Path;
+    use std::process::Command;
 
     use super::super::plan::{Facts, Goal, Start};
     use super::super::prepare::hosts;
@@ -250,5 +252,30 @@ mod tests {
                 assert!(!folder.path().join("prod").join(name).exists(), "{name}");
             }
         }
+    }
+
+    /// On a local host, the step is in bootstrap's process group, which `timeout -s KILL` kills.
+    #[test]
+    fn init_finishes_although_its_process_group_is_killed() {
+        const INIT: &str = r#"#!/bin/sh
+            touch "$HOME/identity.toml"
+            kill -s KILL -- "-$GROUP"
+            mkdir "$HOME/staging/out"
+            echo share >"$HOME/staging/out/share-1.txt""#;
+        const STEP: &str = r#"
+            printf '%s\n' "$1" >"$HOME/twinkeep"
+            chmod +x "$HOME/twinkeep"
+            export PATH="$HOME:$PATH" GROUP=$$
+            initialize "$HOME/staging""#;
+        let home = tempfile::tempdir().unwrap();
+        let script = format!("user= data=$HOME\n{}{STEP}", include_str!("host.sh"));
+        let run = || {
+            let mut shell = Command::new("sh");
+            shell.args(["-c", script.as_str(), "sh", INIT]).env("HOME", home.path());
+            shell.process_group(0).output().unwrap()
+        };
+        assert_eq!(run().status.code(), None);
+        let output = run();
+        assert!(String::from_utf8_lossy(&output.stdout).contains("share-1.txt"), "{output:?}");
     }
 }
