@@ -210,8 +210,8 @@ async fn use_that_may_be_missing_makes_a_key_unknown_until_the_period_has_passed
 async fn clock_jump_of_the_reporting_node_alone_makes_no_key_unused() {
     let node = start().await;
     node.key(KeySpec::Aes256).await;
-    pass_days(&node, 8);
     let key = node.key(KeySpec::Aes256).await.key_id;
+    pass_days(&node, 8);
     node.ok(OWNER, "Encrypt", json!({"keyId": key})).await;
     run_job(&node).await;
     let idle = unused(&node, "KEYS", 7, "key usage").await;
