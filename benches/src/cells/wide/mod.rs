@@ -47,7 +47,8 @@ impl Selection {
             true => Column::value_variants().to_vec(),
             false => self.interfaces.clone(),
         };
-        let import = || programs::succeed(Command::new(&self.python).arg("-cimport twinkeep"));
+        let import =
+            || programs::succeed(Command::new(&self.python).args(["-c", "import twinkeep"]));
         if chosen.contains(&Column::Python) && import().is_err() {
             let python = self.python.display();
             println!("no Python column: {python} cannot import twinkeep; see --python");
